@@ -214,8 +214,8 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseExit> {
     })
 }
 
-/// Renders the help that the parser returned for `words`. clap also breaks lines inside example commands, so on a
-/// terminal the help is rendered again without breaks and then wrapped like all other text.
+/// Renders the help that the parser returned for `words`. clap would break lines inside example commands, so on a
+/// terminal the help is rendered unwrapped and then wrapped by `Screen`.
 fn help(parsed_help: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
     let Some(screen) = screen else { return parsed_help.render().to_string() };
     let unbroken = definition().term_width(0).try_get_matches_from(words).err();

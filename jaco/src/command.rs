@@ -130,7 +130,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
-/// Prints notes and warnings to standard error. With `-o json` it prints nothing, because they are part of the result.
+/// Prints notes and warnings to standard error. Prints nothing with `-o json`, where they are part of the result.
 fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
     if !invocation.is_text_output() {
         return;

@@ -21,7 +21,7 @@ pub struct Countdown {
 }
 
 impl Countdown {
-    /// Prints a warning for each loss. On a terminal, it then waits so that the user can press Ctrl-C.
+    /// Prints the data loss warnings. On a terminal, then counts down so that the user can press Ctrl-C.
     pub async fn warn_and_wait(self, losses: &[String], invocation: &Invocation<'_>) {
         losses.iter().for_each(|loss| invocation.warn(loss));
         if self.yes || losses.is_empty() || !io::stderr().is_terminal() || !invocation.is_text_output() {

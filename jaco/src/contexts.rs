@@ -99,7 +99,8 @@ impl Context {
         !new.is_empty()
     }
 
-    /// Replaces a removed node with all other nodes, so that the context keeps working even if it listed only that one.
+    /// Replaces a removed node's address with those of all other nodes, so that the context keeps working even if it
+    /// listed only the removed node.
     pub fn replace_node(&mut self, removed: &str, others: Vec<String>) {
         self.server_addrs.retain(|address| address != removed);
         if self.server_name.is_some() && !self.server_addrs.is_empty() {

@@ -28,8 +28,8 @@ const LEAVE_SEQUENCE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 pub struct FullScreen {
     /// The key input and the terminal's original settings, or `None` if standard input is not a terminal.
     keyboard: Option<(Receiver, Termios)>,
-    /// Cleared when the terminal is restored. Restoring it twice would move the cursor into text that was written in
-    /// the meantime.
+    /// Cleared when the terminal is restored. Restoring the terminal twice would move the cursor into text that was
+    /// written in the meantime.
     is_active: Arc<AtomicBool>,
 }
 
@@ -111,8 +111,8 @@ fn cbreak_mode(mut settings: Termios) -> Termios {
     settings
 }
 
-/// Restores the terminal. Errors are ignored, because they mean that the terminal was closed. It writes without locking
-/// standard output, because a panicking thread may hold the lock.
+/// Restores the terminal. Errors are ignored, because they mean that the terminal was closed. Does not lock standard
+/// output, because a panicking thread may hold the lock.
 fn restore(before: Option<&Termios>, is_active: &AtomicBool) {
     if !is_active.swap(false, Ordering::Relaxed) {
         return;

@@ -153,8 +153,8 @@ impl<'a> Invocation<'a> {
         })
     }
 
-    /// Returns the value of `--server-name`, or an empty string. This is for `node join`, which ignores
-    /// `JACO_SERVER_NAME` because that is meant for remote commands.
+    /// Returns the value of `--server-name` for `node join`, or an empty string. Ignores `JACO_SERVER_NAME`, which is
+    /// meant for remote commands.
     pub fn server_name(&self) -> String {
         self.global.server_name.clone().unwrap_or_default()
     }

@@ -30,8 +30,8 @@ enum Kind {
     Node,
 }
 
-/// Adds completion to every argument that takes such a name, based on its value name: `<DEPLOYMENT>`,
-/// `<DEPLOYMENT[/SERVICE]>`, `<REPLICA>` or `<HOSTNAME>`.
+/// Adds name completion to every argument whose value name is `<DEPLOYMENT>`, `<DEPLOYMENT[/SERVICE]>`, `<REPLICA>` or
+/// `<HOSTNAME>`.
 pub fn complete(command: Command) -> Command {
     command.mut_args(with_names).mut_subcommands(complete)
 }

@@ -136,7 +136,7 @@ impl<W: Write> Printer<W> {
     }
 }
 
-/// Serializes a view, adding the `stale` field if it is set. A list cannot have fields, so it is written without it.
+/// Serializes a view, adding the `stale` field if `stale` is true. A list cannot have fields, so it never includes one.
 fn with_stale<V: Printable, E: std::fmt::Display>(
     view: &V,
     stale: bool,

@@ -102,7 +102,8 @@ impl RunLog {
                     Some(Err(error)) => break error.message,
                     Some(Ok(Some(message))) => match message.event {
                         Some(Event::Line(line)) if self.printed.is_new(&line) => print(line)?,
-                        // If a node is down, its lines still follow, from the replicated copy.
+                        // Keep reading: if a node is down, the daemon sends its lines from the replicated copy after
+                        // this warning.
                         Some(Event::Warning(warning)) => warned = Some(warning.message),
                         Some(Event::Line(_) | Event::Lines(_)) | None => {}
                     },

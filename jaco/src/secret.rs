@@ -12,7 +12,8 @@ use std::str::FromStr;
 use jaco_types::{ErrorCode, UserError};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-/// The maximum length of the first line. All JACO secrets are shorter. The limit prevents reading all of a wrong file.
+/// The maximum length of the first line. All JACO secrets are shorter. The limit avoids reading a large file that was
+/// passed by mistake.
 const MAX_BYTES: u64 = 4096;
 
 /// The maximum size of a key or certificate file.

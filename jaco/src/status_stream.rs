@@ -128,8 +128,8 @@ impl<'a> StatusStream<'a> {
     }
 
     /// Switches to polling. A node without a quorum closes the streams of remote clients, because it may have missed a
-    /// token revocation, but it still serves single reads. A slow election looks the same, and the cluster recovers
-    /// from it.
+    /// token revocation, but it still serves single reads. The cause may be only a slow election, from which the
+    /// cluster recovers.
     fn on_quorum_lost(&mut self) {
         self.stream = None;
         if !std::mem::replace(&mut self.has_lost_quorum, true) {

@@ -119,7 +119,7 @@ fn reject_token(token: Option<&Secret>) -> Result<(), UserError> {
     }
 }
 
-/// Fills in the credentials, CA and server name. Each comes from the command line, the context (`own`) or the
+/// Fills in the credentials, CA and server name. Each comes from the command line, the context (`base`) or the
 /// environment, in that order.
 fn complete(
     own: RemoteOptions,

@@ -56,16 +56,17 @@ enum WaitState {
     Aborted(UserError),
     /// Older daemons only: all replicas are running, but the containers of these former replicas are not removed yet.
     Leaving(Vec<Replica>),
-    /// Older daemons only: a result that becomes final after it has held for this long.
+    /// Older daemons only: a result that becomes final if it stays unchanged for this long.
     Provisional(Duration, Box<WaitState>),
 }
 
-/// Tracks how long a provisional result has held. Each kind of result has a distinct duration, which identifies it.
+/// Tracks how long a provisional result has been unchanged. Each kind of result has a distinct duration, which
+/// identifies it.
 #[derive(Default)]
 struct Debouncer(Option<(Duration, Instant)>);
 
 impl Debouncer {
-    /// Returns the state that applies at `now`, finalizing a provisional result that has held long enough.
+    /// Returns the state that applies at `now`, finalizing a provisional result whose duration has elapsed.
     fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
         let held = self.0.take();
         let WaitState::Provisional(time, result) = state else { return state };
@@ -105,7 +106,7 @@ fn evaluate(status: &StatusResponse, target: &Target) -> WaitState {
     }
 }
 
-/// Describes the progress of each replica, job and rollout. Fails on a state that this client does not know.
+/// Describes the progress of each replica, job and rollout. Fails on a state that this client does not recognize.
 fn steps(status: &StatusResponse, target: &Target) -> Result<Vec<Step>, UserError> {
     let mut replicas: Vec<&Replica> = status.replicas.iter().filter(|r| r.deployment == target.deployment).collect();
     replicas.sort_by(|a, b| natural(&a.id, &b.id));
@@ -191,10 +192,8 @@ fn waiting_for(replica: &Replica) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Waits until the change has taken effect, and explains on standard error if it does not. Does not wait for old
-/// containers on dead nodes.
-///
-/// Fails with `rollout_aborted`, `wait_timeout`, or any error from contacting the daemon.
+/// Waits until the change has taken effect. If it fails or times out, prints the reason to standard error. Does not
+/// wait for old containers on dead nodes.
 pub async fn until_running(
     client: &Client,
     target: &Target,

@@ -44,8 +44,8 @@ impl IssuerNetwork for IssuerEnvironment {
         Box::pin(async move {
             match tokio::net::lookup_host((domain.as_str(), HTTP_PORT)).await {
                 Ok(addresses) => Ok(addresses.collect()),
-                // The standard library exposes EAI_NONAME only as text. If the text differs, the order is merely not
-                // delayed.
+                // The standard library exposes EAI_NONAME only as text. If that text changes, the only effect is that
+                // the ACME order is not delayed.
                 Err(error) if error.to_string().ends_with("Name or service not known") => {
                     Err(io::ErrorKind::NotFound.into())
                 }

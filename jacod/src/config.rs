@@ -79,9 +79,9 @@ pub(crate) struct Config {
     pub(crate) listen_addr: SocketAddr,
     /// The address for traffic between nodes: consensus and sessions.
     pub(crate) cluster_addr: SocketAddr,
-    /// Whether the host part of these two addresses was selected automatically, and not set in the file.
+    /// Whether the IP address of `listen_addr` and `cluster_addr` was selected automatically, and not set in the file.
     pub(crate) is_address_auto_selected: bool,
-    /// The address at which other hosts reach these two ports, if it is not assigned to this host.
+    /// The IP address at which other hosts reach the API and cluster ports, if it is not assigned to this host (NAT).
     pub(crate) advertise_ip: Option<IpAddr>,
     /// Additional DNS names and addresses that clients use to reach this node. They are included in its certificate.
     pub(crate) public_names: Vec<PublicName>,
@@ -117,7 +117,7 @@ pub(crate) struct Config {
     pub(crate) dns_forwarder_timeout: Duration,
     /// How long a node can be unresponsive before it is down, for a cluster that is created on this node.
     pub(crate) node_down_after: Duration,
-    /// The cluster state size, in bytes, at which operator changes may no longer increase it.
+    /// The cluster state quota, in bytes. Once it is reached, operator changes may not increase the state's size.
     pub(crate) store_quota: u64,
     /// The total blob size, in bytes, at which uploads are rejected.
     pub(crate) blob_quota: u64,

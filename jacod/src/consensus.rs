@@ -24,7 +24,7 @@ pub(crate) struct ClusterConsensus {
     pub(crate) sessions: SessionTable,
     /// Canceled when all daemon components must be rebuilt.
     pub(crate) rebuild: CancellationToken,
-    /// Canceled when this host must forget its cluster.
+    /// Canceled when this host must leave its cluster and discard its state.
     pub(crate) removed: CancellationToken,
 }
 

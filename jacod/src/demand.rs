@@ -1,4 +1,5 @@
-//! Measures the demand that this node reports to the leader, from the ingress and the runtime.
+//! Measures demand (request counts from the ingress, and replica resource usage from the runtime), which this node
+//! reports to the leader for autoscaling and rebalancing.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Provides the runtime with the lease and the guard that exclusive replicas need.
+//! Provides fencing for exclusive replicas, which must never run on two nodes at once: a lease from the leader, and a
+//! guard process that stops their containers when the lease expires.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -62,7 +62,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_INTERVAL), Wake::new(), move |context: TaskContext| {
         let (runtime, blobs) = parts.clone();
         let pass = async move {
-            // The runtime reports it if Docker is unavailable.
+            // A failure is ignored here, because the runtime already reports an unavailable Docker daemon.
             drop(runtime.remove_abandoned_helpers().await);
             blobs.collect_garbage().await
         };

@@ -19,8 +19,8 @@ pub(crate) fn port_address(is_wanted: bool) -> IpAddr {
     if is_wanted && host_has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// Returns the address on which the ingress listens for this configured address. If another process uses the port for
-/// IPv6 only, it keeps it.
+/// Returns the address on which the ingress listens for this configured address. Falls back to IPv4 only if another
+/// process uses the port for IPv6.
 pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> SocketAddr {
     let wide = dual_stack(configured);
     if !is_wanted || wide == configured {

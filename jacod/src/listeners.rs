@@ -1,8 +1,8 @@
-//! Binds the daemon's own TCP ports, once for all cycles.
+//! Binds the daemon's own TCP ports, once per process.
 //!
 //! The ports are bound before anything else is built, even on a node without a cluster. A port conflict is therefore
-//! reported at startup, and not when the node has just joined and can no longer serve. While the node is not part of a
-//! cluster, connections to the two cluster ports are closed immediately.
+//! reported at startup, and not just after the node has joined a cluster. While the node is not part of a cluster,
+//! connections to the two cluster ports are closed immediately.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;

@@ -80,8 +80,9 @@ fn output() -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
     })
 }
 
-/// Adds the filter as the outermost layer. Only there does it disable a callsite permanently if an output has its own
-/// filter. Otherwise, it would be evaluated every time Raft or HTTP/2 reaches one of their many debug statements.
+/// Adds the filter as the outermost layer. If an output has its own filter, only the outermost layer can disable a
+/// callsite permanently. Anywhere else, the filter would be evaluated for each of the many debug statements in Raft and
+/// HTTP/2.
 fn filtered(
     outputs: Box<dyn Layer<Registry> + Send + Sync>,
     filter: EnvFilter,

@@ -62,7 +62,7 @@ impl NodeNetwork for LocalNetwork {
                 None => Device::Unspecified,
             };
             let mut problems = self.discovery.status().borrow().clone().unwrap_or_default().problems;
-            // The measured paths carry the same information, and are more recent.
+            // Omit these two problems: the measured paths carry the same information, and are more recent.
             problems.remove(&NetworkProblem::MeshPeers);
             problems.remove(&NetworkProblem::MeshIsolated);
             let problems = NetworkProblem::KEYS

@@ -10,8 +10,8 @@ use crate::config::{Config, Interface, PreviousAddress, candidates, choose_addre
 /// The interval between interface checks. An address must be missing in two checks, because a DHCP lease renewal may
 /// drop it briefly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum wait for a change while the node has its address. A check without a change only retries saving the address
-/// if that failed.
+/// Maximum wait for an interface change while the node has its address. The check after this timeout only retries a
+/// failed save of the address.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Saves the address for the next start.
@@ -94,8 +94,8 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     }
 }
 
-/// Waits for the next check, which never directly follows a change: a new address may appear just before the old one is
-/// removed, and would be saved as a secondary address.
+/// Waits for the next check, which is always delayed after a change. A new address may appear just before the old one
+/// is removed, and an immediate check would save it as a secondary address.
 async fn until_next_check(change: Option<impl Future<Output = ()>>) {
     if let Some(change) = change {
         let _unchanged = tokio::time::timeout(IDLE_INTERVAL, change).await;

@@ -1,4 +1,5 @@
-//! Runs the control loops that clean up previews: expiry on the leader, and data deletion on each node.
+//! Runs the control loops that clean up previews (short-lived copies of a deployment): expiry on the leader, and data
+//! deletion on each node.
 
 use std::sync::Arc;
 use std::time::Duration;

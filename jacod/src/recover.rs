@@ -1,6 +1,7 @@
 //! Implements `jacod recover`, which makes this node the only member of its cluster after a permanent quorum loss.
 //!
-//! The node starts a new incarnation of the cluster. The daemon must be stopped.
+//! The node starts a new incarnation of the cluster, which rejects the old nodes until they rejoin. The daemon must be
+//! stopped.
 
 use std::path::PathBuf;
 

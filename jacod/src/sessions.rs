@@ -1,4 +1,4 @@
-//! Connects this node's sessions to the other daemon components.
+//! Connects this node's session (its heartbeat connection to the leader) to the other daemon components.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -278,7 +278,7 @@ impl PortKeeper for RetainedPorts {
     }
 }
 
-/// Stores a socket in systemd's file descriptor store. Repeating this is harmless, because systemd drops duplicates.
+/// Stores a socket in systemd's file descriptor store. Idempotent, because systemd drops duplicates.
 fn add_to_fd_store(name: &str, socket: BorrowedFd<'_>) {
     let state = [NotifyState::FdStore, NotifyState::FdName(name)];
     if let Err(error) = sd_notify::notify_with_fds(&state, &[socket]) {

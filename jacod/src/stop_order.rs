@@ -59,8 +59,8 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
         DATA_KEY_LOOP,
         AUTHORITY,
     ],
-    // After the runtime: otherwise its pulls would fail and be reported, and its container removals wait for the last
-    // log lines.
+    // These stop after the runtime, which needs them: its image pulls would otherwise fail and be reported, and its
+    // container removals wait for the last log lines.
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,
     // All other tasks need the connections between nodes and the store.

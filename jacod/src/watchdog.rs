@@ -1,8 +1,8 @@
 //! Feeds the systemd watchdog while the daemon's tasks make progress.
 //!
 //! A hung daemon stops feeding it, and systemd kills and restarts the daemon. Progress means that control loops finish
-//! their passes, and that consensus and the container runtime still respond. That this task itself still runs proves
-//! nothing.
+//! their passes, and that consensus and the container runtime still respond. A timer alone would keep firing while they
+//! are hung.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

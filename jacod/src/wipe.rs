@@ -19,7 +19,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if files cannot be moved. A Docker failure is only logged, and the containers remain.
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
-    // The guard keeps its container list, and the firewall its rules, as long as a container may remain.
+    // Keep the guard's container list and the firewall rules as long as a container may remain.
     if remove_containers(config, cluster_id).await {
         if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardSpec::default()) {
             tracing::warn!(%error, "cannot clear the guard's lease and container list");

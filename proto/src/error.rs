@@ -41,7 +41,7 @@ pub fn to_status(error: &UserError) -> Status {
 /// Maximum size in bytes of the message for other gRPC clients. Each byte may expand to three in the header.
 const MAX_STATUS_BYTES: usize = 512;
 
-/// Truncates `text` to at most `bytes`. Truncated text ends in `…`.
+/// Truncates `text` to at most `max_bytes`. Truncated text ends in `…`.
 fn truncate(text: &str, bytes: usize) -> String {
     const ELLIPSIS: &str = "…";
     if text.len() <= bytes {

@@ -1,6 +1,7 @@
 //! Defines JACO's gRPC API, package `jaco.v1`, and converts its messages to and from domain types.
 //!
-//! Decoding fails on "unspecified" and on any value that this version does not know; nothing falls back to a default.
+//! Decoding fails on an "unspecified" enum value, and on any value that this version does not support. It never falls
+//! back to a default.
 
 mod context;
 mod convert;

@@ -1,4 +1,4 @@
-//! Works out what the user meant by an unknown option: a positional argument, or another option.
+//! Suggests a replacement for an unknown option: a positional argument, or another option.
 
 use clap::{Arg, Command};
 use jaco_manifest::reading::nearest;
@@ -27,8 +27,8 @@ pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
     Some(Vec::from_iter(arguments().map(ToString::to_string)).join(" "))
 }
 
-/// Returns the option that the user probably meant. The parser's `suggestion` requires only a slight similarity. That
-/// works for a command's few own options, but yields false matches among the global options.
+/// Returns the option that the user probably meant. clap's `suggestion` requires only a slight similarity, which is
+/// enough for a command's few local options but yields false matches among the global options.
 pub(super) fn suggest(command: &Command, option: &str, suggestion: Option<String>) -> Option<String> {
     let name = option.strip_prefix("--")?;
     let (global, own): (Vec<&Arg>, Vec<&Arg>) = command

@@ -131,7 +131,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         builds.run(&client, response.needed_builds.clone(), &mut request, invocation).await?;
     }
     let daemon_remarks = new_remarks(&manifest.remarks, &response)?;
-    // Only the daemon's notes about the files can be repeats. The others describe what this apply does.
+    // Only the daemon's remarks about the files can repeat those of an earlier apply. The rest describe what this apply
+    // does.
     let (file_remarks, others): (Vec<_>, Vec<_>) =
         daemon_remarks.into_iter().partition(|remark| remark.details.contains_key("feature"));
     print_remarks(invocation, &[unseen(&file_remarks), others].concat());
@@ -173,7 +174,7 @@ fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) ->
                     the original deployment with -p";
         return Err(UserError::new(ErrorCode::ValidationFailed, text).into());
     }
-    // Scripts rely on this code for files without a deployment name, whatever the underlying error is.
+    // Scripts rely on this error code for files without a deployment name, whatever the underlying error is.
     let with_code = |error: UserError| UserError { code: ErrorCode::ValidationFailed, ..error };
     Err(Failure::Errors(errors.into_iter().map(with_code).collect()))
 }

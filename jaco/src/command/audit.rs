@@ -29,7 +29,7 @@ pub struct Arguments {
     follow: bool,
 }
 
-/// Accepts the event types that this client knows. A newer daemon may support more.
+/// Accepts the event types that this client supports. A newer daemon may support more.
 fn parse_type(name: &str) -> Result<String, String> {
     let known = audit_type(name.trim());
     known

@@ -126,8 +126,8 @@ async fn export(arguments: &Export, invocation: &Invocation<'_>) -> Result<(), F
     invocation.printer().show(&backup)
 }
 
-/// Writes the backup file. Also returns the names, keyed by digest, of the images that the state references and that no
-/// registry has.
+/// Writes the backup file. Also returns the names, keyed by digest, of the referenced images that are not in any
+/// registry.
 async fn write(
     client: &Client,
     file: &Path,

@@ -82,7 +82,8 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     };
     let (response, ready) = match client.cluster_init(request, deadline).await {
         Ok(response) => (response, daemon_ready::until_initialized(invocation, deadline).await.map(|_| ())),
-        // Only this process knows the secrets, so if the cluster was created, they must still be printed.
+        // The token and the recovery key exist only in this process, so they must still be printed if the cluster was
+        // created.
         Err(error) if error.code == ErrorCode::OutcomeUnknown => {
             let Ok(status) = daemon_ready::until_initialized(invocation, deadline).await else {
                 return Err(error.into());

@@ -148,7 +148,7 @@ impl Target {
     }
 }
 
-/// Returns a deadline `part` from now, but no later than the command's deadline.
+/// Returns a deadline `timeout` from now, but no later than the command's deadline.
 fn within(deadline: Deadline, part: Duration) -> Deadline {
     Deadline::after(deadline.left().map_or(part, |left| left.min(part)))
 }

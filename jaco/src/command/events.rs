@@ -19,7 +19,7 @@ use crate::status_stream::StatusStream;
 use crate::text::parse_duration;
 use crate::view::event::{Event, List};
 
-/// With `-f`, the maximum delay before an event is printed if it changes no deployment.
+/// With `-f`, the maximum delay before printing an event that does not change any deployment.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for each request while following.
@@ -70,7 +70,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         };
         match log.new_events(&snapshot?.replicas, Deadline::after(REQUEST_TIMEOUT)).await {
             Ok(news) => news.iter().try_for_each(|event| printer.item(event))?,
-            // The next snapshot waits for the daemon to return, and the missed events are read then.
+            // The status stream waits until the daemon is reachable again, and the missed events are read then.
             Err(error) if is_transient(&error) => {}
             Err(error) => return Err(error.into()),
         }

@@ -143,7 +143,7 @@ struct RunSelector<'a> {
     follow: bool,
 }
 
-/// Prints a run's log, and returns the run's state from before its last line was read.
+/// Prints a run's log. Returns the run's state as it was before the last log read.
 async fn print_log(
     client: &Client,
     mut selector: RunSelector<'_>,

@@ -182,7 +182,7 @@ impl Arguments {
             is_expression: self.regex,
             ignores_case: self.ignore_case,
             fields: self.field.clone(),
-            // With only the flags of earlier releases, the command must still fail for a deleted deployment.
+            // Without search flags, the command must still fail for a deleted deployment, as in earlier releases.
             includes_removed: self.is_search(),
             after: None,
             sources: self.source.iter().map(|source| source.to_wire().into()).collect(),

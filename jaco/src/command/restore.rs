@@ -50,7 +50,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     let found = LocatedBackup::at(input)?;
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
-    // Pass it as one argument, so that a name that starts with a hyphen is not parsed as a flag.
+    // Pass the flag and its value as one argument, so that a name that starts with a hyphen is not parsed as a flag.
     let mut name = OsString::from("--name=");
     name.push(hostname);
     words.push(name);

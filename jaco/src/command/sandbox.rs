@@ -182,7 +182,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
-/// Stops or removes sandboxes. One that has already expired must not prevent the others from being stopped.
+/// Stops or removes sandboxes. A sandbox that has already expired does not prevent the others from being stopped.
 async fn stop_all(ids: &[String], removes: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let mut printer = invocation.printer();

@@ -93,7 +93,7 @@ async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation
     invocation.printer().show(&Upgraded::from(outcome))
 }
 
-/// Returns the installation layout. The binaries are in the given directory, or else next to the running one.
+/// Returns the installation layout. The binaries are in the given directory, or else next to the running binary.
 fn layout(directory: Option<&Path>) -> Result<Layout, UserError> {
     match directory {
         Some(directory) => Layout::of_this_node(directory),

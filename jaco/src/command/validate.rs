@@ -74,7 +74,8 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let read = if only_compose { read_compose } else { read };
     let mut manifest = read(&files, invocation.environment());
     if !manifest.errors.is_empty() && !manifest.is_chosen && files.reading.is_none() {
-        // Only the cluster knows whether a deployment uses the earlier parsing mode, in which these files may be valid.
+        // These files may be valid in the earlier parsing mode, and only the cluster records which mode a deployment
+        // uses.
         files.reading = Some(jaco_manifest::ParsingMode::Earlier);
         let mut earlier = read(&files, invocation.environment());
         if earlier.errors.is_empty() {

@@ -1,5 +1,5 @@
-//! Implements `volume`, which lists, backs up, restores, moves, removes and prunes deployment volumes, and selects
-//! their valid copies.
+//! Implements `volume`, which lists, backs up, restores, moves, removes and prunes deployment volumes, and selects the
+//! valid copy (the one that replicas use) of a volume that exists on several nodes.
 
 pub(super) mod backup;
 mod data_loss;

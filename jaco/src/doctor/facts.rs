@@ -36,7 +36,7 @@ pub struct Installation {
     /// Whether the host runs systemd.
     pub has_systemd: bool,
     pub missing_units: Vec<&'static str>,
-    /// Whether the user that the units run the daemon as exists.
+    /// Whether the `jaco` user, which runs the daemon, exists.
     pub has_user: bool,
     /// Whether systemd starts the daemon at boot.
     pub is_enabled: bool,

@@ -1,5 +1,5 @@
-//! Checks that the parts that a package installs alongside `jaco` exist, without side effects. `cargo install` installs
-//! only the binaries.
+//! Checks that the daemon binary, the systemd units and the `jaco` user exist, without side effects. A package installs
+//! all of them, but `cargo install` installs only the binaries.
 
 use super::facts::Installation;
 use super::report::{Check, Severity};

@@ -1,4 +1,4 @@
-//! Turns the daemon's network test into check results, without side effects.
+//! Turns the daemon's test of the WireGuard mesh into check results, without side effects.
 
 use jaco_proto::v1::check_mesh_response::Device;
 use jaco_proto::v1::{CheckMeshResponse, MeshPath};

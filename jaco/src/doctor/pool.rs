@@ -36,8 +36,8 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
     Check { name, result: Severity::Warning, details: format!("{pool} overlaps {listed}"), fix: Some(fix) }
 }
 
-/// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO's belong in the
-/// pool.
+/// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO networks are
+/// expected to be in the pool.
 fn foreign(taken: &[UsedNetwork]) -> impl Iterator<Item = &UsedNetwork> {
     taken.iter().filter(|taken| match &taken.by {
         NetworkUser::Docker(_) => true,

@@ -133,7 +133,8 @@ impl Builds {
         Ok(())
     }
 
-    /// Returns each built service paired with any base service that is built only on request.
+    /// Returns the `(service, base)` pairs in which this apply builds the service but not its base, which is built only
+    /// on request.
     fn bases_not_built(&self) -> BTreeSet<(&str, &str)> {
         let mut pairs = BTreeSet::new();
         for (service, files) in &self.contexts {
@@ -151,8 +152,8 @@ impl Builds {
         pairs
     }
 
-    /// Warns if a locally built base image is ignored. A cluster with an older node pulls every base image from its
-    /// registry.
+    /// Warns if a base image that this apply builds is ignored. A cluster with an older node pulls every base image
+    /// from its registry.
     fn warn_about_ignored_bases(&self, needed: &NeededBuild, invocation: &Invocation<'_>) {
         let Some((service, files)) = needed.services.first().and_then(|name| self.contexts.get_key_value(name)) else {
             return;
@@ -227,8 +228,8 @@ impl Builds {
     }
 }
 
-/// Handles a build's events until it finishes. Events are read while a separate thread sends, because a node whose
-/// build has failed stops reading.
+/// Handles a build's events until it finishes. A separate thread sends the files, because a node whose build has failed
+/// stops reading them.
 async fn follow(
     mut events: Events<BuildEvent>,
     (input, all_files): (mpsc::Sender<BuildRequest>, &BuildFiles),

@@ -1,5 +1,5 @@
-//! Compares the project files with the active revision, to find the deployment's parsing mode and the notes that the
-//! user has already seen.
+//! Compares the project files with the active revision, to find the notes that the user has already seen and the
+//! deployment's parsing mode: Docker Compose's rules, or those of earlier JACO releases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::view::remark::Remark;
 /// Timeout for fetching a deployment, the same as for the apply itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The files parsed in the Compose or the explicitly chosen mode, and also in the earlier mode if that gives a
-/// different result.
+/// The project files parsed in the default (Compose) or explicitly chosen mode, and also in the earlier mode if that
+/// gives a different result.
 pub struct Candidates {
     first: Manifest,
     earlier: Option<Manifest>,
@@ -30,7 +30,7 @@ pub struct Candidates {
 /// The candidate to apply.
 pub struct Choice {
     pub manifest: Manifest,
-    /// The findings of the active revision, or `None` for a new deployment.
+    /// The notes that the active revision produced, or `None` for a new deployment.
     seen: Option<BTreeSet<Finding>>,
     /// The project paths that the active revision mounts and that existed when it was applied.
     pub populated_paths: BTreeSet<String>,
@@ -90,8 +90,8 @@ impl Candidates {
         }
     }
 
-    /// Returns the error for a token that cannot see the earlier name. A new deployment would start without the data of
-    /// an existing one with that name.
+    /// Returns the error for a token that cannot access the deployment name from the earlier parsing mode. If that
+    /// deployment exists, a new one would start without its data.
     fn hidden_earlier(&self) -> UserError {
         let name =
             |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();

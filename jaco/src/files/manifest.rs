@@ -43,7 +43,7 @@ pub struct Texts {
     pub directory: String,
     /// The variables that secrets can take their values from.
     pub variables: jaco_manifest::interpolate::Variables,
-    /// For a preview, the original deployment's env files and secret files.
+    /// For a preview, the original deployment's env files and secret files, which the preview must not read.
     withheld: Option<BTreeSet<PathBuf>>,
     /// Set for a preview that is restricted to the files that git tracks.
     branch: Option<Branch>,
@@ -77,7 +77,8 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         return read(&chosen, environment);
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
-    // A preview's files may be untrusted, and the CI environment contains its token.
+    // A preview's files may be untrusted, so they must not enable shell variables: the CI environment contains the
+    // operator token.
     let is_enabled_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
     let shell_wins = selection.shell_variables || is_enabled_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection, environment);

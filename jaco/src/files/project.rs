@@ -130,7 +130,7 @@ impl Project {
     }
 }
 
-/// Returns whether a directory has files with the default names, or `COMPOSE_FILE` may name some.
+/// Returns whether a directory contains project files with the default names, or whether `COMPOSE_FILE` may be set.
 fn has_project(directory: &str, request: &ProjectRequest) -> bool {
     const NAME: &str = "COMPOSE_FILE";
     let mut files = request.env_files.iter().cloned().chain([join(directory, ".env")]);

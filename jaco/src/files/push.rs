@@ -34,7 +34,7 @@ impl std::fmt::Display for PushResult {
     }
 }
 
-/// Pushes the image with this name and tag. `start` describes its purpose.
+/// Pushes the image with this name and tag. `start` tells the node which image name or build the push is for.
 pub async fn push(
     client: &Client,
     reference: &str,

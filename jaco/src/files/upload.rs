@@ -51,8 +51,7 @@ impl Upload {
         }
         for blob in &mut self.missing {
             match send(client, blob, &mut meter, invocation).await {
-                // After a power failure, the node may have had a corrupt partial upload. It has discarded that, so
-                // retry.
+                // A power failure may have corrupted a partial upload on the node. The node has discarded it, so retry.
                 Err(error) if error.code == ErrorCode::DigestMismatch => {
                     send(client, blob, &mut meter, invocation).await?
                 }

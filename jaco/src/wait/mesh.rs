@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::invocation::Invocation;
 
-/// Nodes exchange their keys through the cluster state, and a first handshake that is too early is retried after 5 s.
+/// Nodes exchange their keys through the cluster state. A WireGuard handshake that starts before the exchange is
+/// retried after 5 s.
 const MESH_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

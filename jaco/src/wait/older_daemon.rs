@@ -14,7 +14,7 @@ use super::{Target, WaitState, aborted, is_new, reason_of, replaced, rollout};
 const PORT_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Nodes recheck bind mount source paths within this time.
 const PATH_CHECK_PERIOD: Duration = Duration::from_secs(5);
-/// How long to wait for a failing replica that depends on other services, which may not have been ready.
+/// How long to wait for a failing replica to recover if it depends on other services, which may not have been ready.
 const DEPENDENCY_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 pub(super) fn evaluate(status: &StatusResponse, deployment: &Deployment, target: &Target) -> WaitState {

@@ -1,7 +1,6 @@
 //! Waits until old containers are removed.
 //!
-//! A node that is down cannot remove its containers. It removes them when it returns, and the wait does not include
-//! that.
+//! Does not wait for containers on a node that is down. The node removes them when it returns.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use jaco_types::{ErrorCode, PENDING_DETAIL, UserError};
 use super::{Target, aborted, steps, timed_out};
 use crate::progress::{Progress, Step, StepState};
 
-/// Timeout for each request. After 25 s, the daemon responds that a node is still working on it.
+/// Timeout for each request. After 25 s, the daemon responds that the sandbox is still pending.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Waits until each sandbox template has started once. Fails with `rollout_aborted`, `wait_timeout`, or any error from

@@ -67,8 +67,8 @@ fn saved_addresses(data_dir: &Path) -> Vec<Ipv4Addr> {
         .collect()
 }
 
-/// Whether an address is only a fallback while the node's own is missing, such as during a late DHCP lease, and not its
-/// replacement.
+/// Whether an address is only a temporary fallback while the node's own address is missing, such as during a late DHCP
+/// lease. A fallback does not replace the saved address.
 pub(crate) fn is_fallback(data_dir: &Path, interface: &Interface) -> bool {
     let saved_addresses = saved_addresses(data_dir);
     let Some((own, others)) = saved_addresses.split_first() else { return false };

@@ -27,7 +27,8 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Cycle> {
     let base = base::open(config, node_id, membership.as_ref(), &commits).await?;
     let node = node::build(base, frontend, membership.as_ref(), &process.dns)?;
 
-    // The problem detector reports sandbox failures, and the alerts read from it, so it is built between the two.
+    // The problem detector depends on the sandboxes, and the alerts depend on the detector, so the detector is built
+    // between the two.
     let sandboxes = membership.as_ref().map(|membership| cluster::sandboxes(&node, membership)).transpose()?;
     let monitoring = monitoring::build(&node, sandboxes.clone(), commits);
     let cluster = match membership.zip(sandboxes) {

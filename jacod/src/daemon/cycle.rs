@@ -1,4 +1,4 @@
-//! Runs the components of one cycle until it ends, and then stops them.
+//! Runs one cycle: starts all daemon components, waits for a signal or a membership change, and stops them.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -61,7 +61,8 @@ impl Cycle {
         }
     }
 
-    /// Starts the workload tasks once the startup check allows it. Completes if a later check result forbids them.
+    /// Starts the workload tasks once the startup check allows it. Completes if a later check result requires them to
+    /// stop.
     async fn work(&self) -> End {
         let Some(cluster) = &self.parts.cluster else {
             tasks::work::start(&self.parts);
@@ -141,8 +142,8 @@ impl Cycle {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.parts.monitoring.ready.store(false, Ordering::Release);
-        // Transfer leadership first: this node learns about the new leader from its requests, and the node port closes
-        // below.
+        // Transfer leadership first: this node learns about the new leader through requests on the node port, which
+        // closes below.
         replicated_store.step_down().await;
         let report = supervisor.stop(&STOP_ORDER.concat(), STOP_TIMEOUT).await;
         if !report.aborted.is_empty() {

@@ -1,4 +1,4 @@
-//! Holds the components of one cycle, grouped by subject. Each group is one build stage.
+//! Defines the components of one cycle (one run of the daemon between membership changes), grouped by build stage.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;

@@ -1,5 +1,5 @@
-//! Acquires the resources that the process holds across all cycles: the data directory lock, the sockets, the signal
-//! handlers and the watchdog.
+//! Acquires the resources that outlive a restart of the daemon's components (a cycle): the data directory lock, the
+//! sockets, the signal handlers and the watchdog.
 
 use std::sync::Arc;
 

@@ -208,8 +208,8 @@ impl StepRunner {
                 touched.push(container.clone());
                 // A reboot clears the firewall rules, and a user may have removed the networks.
                 self.prepare_networks(job).await?;
-                // A node without a leader must still start its containers. It reports their data once there is a
-                // leader.
+                // A node without a leader must still start its containers. Their data mounts are recorded once a leader
+                // is elected.
                 if let Err(error) = self.report_data_mounts(job, true).await {
                     tracing::debug!(replica = %job.id, %error, "cannot record the replica's anonymous volumes yet");
                 }

@@ -41,7 +41,7 @@ pub(crate) fn inherit<'a>(
     unmounted
 }
 
-/// Records the volumes that the new container does not mount in one of its labels.
+/// Records the unmounted volumes in a label of the new container.
 pub(crate) fn track_unmounted(body: &mut NewContainer, mut unmounted: BTreeMap<&String, &String>) {
     // A newline in a path would inject a line into the label, which could name any Docker volume.
     unmounted.retain(|target, _| !target.contains(char::is_control));

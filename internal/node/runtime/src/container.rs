@@ -39,7 +39,7 @@ const START_INTERVAL: ApiVersion = ApiVersion(1, 44);
 const MULTIPLE_NETWORKS: ApiVersion = ApiVersion(1, 44);
 /// The first API version that supports volume subpaths.
 const SUBPATH: ApiVersion = ApiVersion(1, 45);
-/// The environment variable that passes the epoch to an exclusive container.
+/// The environment variable that passes the epoch (fencing token) to an exclusive container.
 const EPOCH_VARIABLE: &str = "JACO_EPOCH";
 
 /// The inputs of a create request.
@@ -55,7 +55,7 @@ pub struct CreateInput<'a> {
     pub deployment: &'a DeploymentSpec,
     /// The replica's service in that spec.
     pub service: &'a ServiceSpec,
-    /// The slot epoch of an exclusive replica.
+    /// The epoch (fencing token) of an exclusive replica.
     pub epoch: Option<u64>,
     /// IDs of the containers on this node that `service:<name>` references resolve to.
     pub peers: &'a BTreeMap<ServiceName, String>,
@@ -111,7 +111,7 @@ pub enum CreateError {
 
 /// Returns the name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
-    // An outgoing container or a standby replica leaves the fixed name to the current replica.
+    // Only the current replica uses the fixed `container_name`; outgoing containers and standby replicas do not.
     match &service.container.container_name {
         Some(fixed) if desired.role == jaco_types::ReplicaRole::Current => fixed.clone(),
         Some(_) | None => desired.id.to_string(),

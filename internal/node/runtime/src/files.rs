@@ -1,4 +1,5 @@
-//! Prepares project files, seeded volumes and secrets before a container starts.
+//! Prepares project files (uploaded by `jaco apply`), the volumes seeded from them, and secrets before a container
+//! starts.
 //!
 //! [`layout`] defines the directories, a [`StateFile`] records what each of them contains, and a [`helper`] container
 //! performs the writes. Nothing here needs a leader, except the first start on a volume whose move was interrupted.
@@ -35,7 +36,7 @@ pub use layout::Layout;
 pub(crate) use provide::LifecycleStage;
 use state_file::StateFile;
 
-/// The maximum number of kept files listed in a replica's observation.
+/// The maximum number of preserved (container-modified) files listed in a replica's observation.
 const MAX_LISTED_FILES: usize = 10;
 
 /// The runtime's file settings. With the default value, a replica that mounts any files fails.

@@ -1,7 +1,9 @@
-//! Pulls images into Docker, pushes them to the image store, and removes them from Docker when they are unused.
+//! Pulls images into Docker, pushes them to the cluster's image store, and removes them from Docker when they are
+//! unused.
 //!
-//! In Docker, a pinned image is named [`jaco_types::ContainerSpec::engine_image`]. It is pulled through the image
-//! store. If the store cannot fetch it, Docker pulls it directly from the registry and then pushes it to the store.
+//! In Docker, an image that is pinned to a digest is named [`jaco_types::ContainerSpec::engine_image`]. It is pulled
+//! through the image store. If the store cannot fetch it, Docker pulls it directly from the registry and then pushes it
+//! to the store.
 //!
 //! Every image name that JACO adds to Docker is listed in the [`inventory`], and no other name is ever removed.
 

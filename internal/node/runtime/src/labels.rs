@@ -1,4 +1,4 @@
-//! Reads a container's cluster, replica and epoch from its labels.
+//! Reads a container's cluster, replica and epoch (the fencing token of an exclusive replica) from its labels.
 
 use jaco_state::Store;
 use jaco_types::{ReplicaId, label};

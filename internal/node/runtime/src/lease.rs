@@ -1,10 +1,12 @@
-//! Decides whether exclusive replicas may run on this node, based on its lease, its slots and its guard.
+//! Decides whether exclusive replicas, which must never run twice, may run on this node.
+//!
+//! Running one requires a time-limited *lease* from the leader, the replica's *slot* (a cluster-wide lock whose epoch
+//! is a fencing token), and the *guard*, a watchdog process that stops the container when the lease expires.
 //!
 //! Invariants:
-//! - An exclusive container is started only while the lease is valid, the guard knows the container, and the cluster
-//!   has just confirmed that this node owns the slot ([`StartGate`]).
-//! - An exclusive container that is running without a lease or slot is stopped within the time that the leader waits
-//!   for it.
+//! - An exclusive container is started only while the lease is valid, the container is registered with the guard, and
+//!   the cluster has just confirmed that this node owns the slot ([`StartGate`]).
+//! - An exclusive container that is running without a lease or slot is stopped before the leader may reassign the slot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -166,8 +168,8 @@ impl ExclusivePermits {
         self.guarded && has_lease && self.epochs.contains_key(id)
     }
 
-    /// Returns the grace period for stopping a container now: its own, capped at the time left until its stop deadline.
-    /// Rounded down to whole seconds, because the engine rounds up.
+    /// Returns the grace period for stopping a container now: `container_grace`, capped at the time left until its stop
+    /// deadline. Rounded down to whole seconds, because the engine rounds up.
     pub fn grace(&self, own: Option<Duration>, now: Now) -> Duration {
         let time_to_stop = ExclusiveSlot::time_to_stop(own).min(self.stop_within);
         let stop_by = self.lease_until.map_or(now.mono_ms, |until| until.saturating_add(millis(time_to_stop)));

@@ -14,8 +14,8 @@
 //!   nothing.
 //! - A container's removal from routing is committed before it receives its stop signal, unless the commit takes longer
 //!   than 5 s or the lease of an exclusive container has expired.
-//! - An exclusive container is stopped when the node's lease expires or its slot belongs to another node
-//!   ([`ExclusivePermits`]).
+//! - An exclusive replica must never run twice. Its container is stopped when the node's lease expires or another node
+//!   takes its slot, the cluster-wide lock on the replica ([`ExclusivePermits`]).
 //!
 //! [`Runtime::run`] owns all tasks, and they stop with it. Dropping it never stops a container.
 

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 
 use crate::engine::{Container, EngineError};
 
-/// The suffix of the files that [`Networks::assign`] returns. It distinguishes them from files that a compose file
-/// mounts.
+/// The suffix of the `resolv.conf` files that [`Networks::assign`] returns. It distinguishes them from files that a
+/// compose file mounts.
 pub const RESOLV_CONF_SUFFIX: &str = ".jaco-resolv.conf";
-/// The path at which that file is mounted in a container.
+/// The path at which `resolv.conf` is mounted in a container.
 pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The networks of this node.
@@ -78,7 +78,7 @@ pub enum NetworkProblem {
     HostFirewall,
     /// A container with several networks lacks routes.
     ContainerRoutes,
-    /// Addresses that a container resolved earlier may not be redirected when their replicas move.
+    /// The DNAT rules that redirect a moved replica's old address to its new one may be missing.
     Redirects,
 }
 

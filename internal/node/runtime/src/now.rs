@@ -28,8 +28,8 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// Starts measuring from `wall_ms`. A timestamp in the future means that the clock was set back, and nothing should
-    /// wait for it to catch up.
+    /// Starts measuring from `wall_ms`. A timestamp in the future means that the clock was set back; the absolute
+    /// difference is used, so that no timer waits for the clock to catch up.
     pub(crate) fn since(wall_ms: u64, now: Now) -> Self {
         Stopwatch { offset_ms: now.wall_ms.abs_diff(wall_ms), at_ms: now.mono_ms }
     }

@@ -5,21 +5,21 @@
 //!
 //! A replica runs one step at a time. The next plan starts from the actual state, regardless of any crash, event or new
 //! spec in between. Everything that must survive a crash is in container names and labels: the label `jaco.replica_id`
-//! identifies the replica, the label `jaco.spec_hash` its spec, and the outgoing container of two generations is named
-//! `<name>.old`.
+//! identifies the replica, the label `jaco.spec_hash` its spec, and a container that is being replaced (*outgoing*) is
+//! named `<name>.old`.
 //!
 //! Invariants:
 //! - A replica never has two containers without the `.old` suffix.
 //! - A serving container is left untouched until the image of its replacement is on this node.
 //! - A start-first container is stopped only after its replacement has passed health verification, which always ends
 //!   with a [`Step::Examine`].
-//! - A container that may receive requests is stopped only after an observation without it is committed, or after
+//! - A container that may receive requests is stopped only after its removal from routing is committed, or after
 //!   [`WITHDRAW_TIMEOUT_MS`].
 //! - Until the local cluster state has caught up, only containers that have run before are started, and none is removed
 //!   or renamed.
 //! - Containers without this cluster's ID are never part of a plan.
-//! - An exclusive container that may no longer run is stopped before any other step for its replica, even without a
-//!   leader.
+//! - An exclusive container that has lost its lease or slot is fenced (stopped) before any other step for its replica,
+//!   even without a leader.
 
 mod completion;
 mod delays;
@@ -343,7 +343,7 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
         return Next::Step(Step::Pull);
     }
     let Some((&first, rest)) = outgoing.split_first() else { return Next::Step(Step::Create) };
-    // Only the first one is worth keeping until its replacement runs.
+    // Keep only the first outgoing container until its replacement runs.
     if let Some(surplus) = rest.first() {
         return take_down(world, id, memory, surplus, true);
     }

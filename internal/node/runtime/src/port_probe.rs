@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
-/// The container is on this node, and the kernel accepts the connection even if the process is busy.
+/// The timeout is short because the container is on this node, and the kernel accepts connections even if the process
+/// is busy.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a connection to an address is accepted.

@@ -1,4 +1,5 @@
-//! Derives a container's health from the results of its service's probe. Pure; [`attempt`] runs the checks.
+//! Derives a container's health from its service's probe: HTTP or TCP readiness and liveness checks that the daemon
+//! runs. Pure; [`attempt`] runs the checks.
 
 pub(crate) mod attempt;
 

@@ -1,4 +1,4 @@
-//! Holds the runtime's counters, and replica state that is displayed but never committed: health check times, attempts
+//! Stores the runtime's counters, and replica state that is displayed but never committed: health check times, attempts
 //! and pull progress.
 
 use std::collections::BTreeMap;

@@ -129,7 +129,7 @@ impl PullRequest {
     }
 }
 
-/// [`PullPolicy`] in a form that can be part of a key.
+/// A hashable form of [`PullPolicy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum PullKind {
     PreferRemote,

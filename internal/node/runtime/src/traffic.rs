@@ -6,8 +6,8 @@ use jaco_state::BoxFuture;
 
 /// The component of the daemon that sends requests to this node's containers.
 pub trait Traffic: Send + Sync + 'static {
-    /// Stops sending new requests to this container, and completes when the in-flight requests have finished or `limit`
-    /// has elapsed. Called after the observation without the container's addresses is committed, and before its stop
+    /// Stops sending new requests to this container, and completes when the in-flight requests have finished or
+    /// `timeout` has elapsed. Called after the container's removal from routing is committed, and before its stop
     /// signal.
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
 }

@@ -128,7 +128,7 @@ impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
     }
 }
 
-/// A newer node may report a code that this version does not know.
+/// Converts a failed outcome to an error. A newer node may report a code that this version does not recognize.
 fn reported_failure(outcome: UpgradeOutcome) -> UserError {
     UserError::new(ErrorCode::parse(&outcome.code).unwrap_or(ErrorCode::UpgradeFailed), outcome.message)
 }

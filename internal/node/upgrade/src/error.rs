@@ -20,7 +20,7 @@ pub(crate) enum UpgradeError {
     Download { url: String, reason: DownloadError },
     #[error("{0}; nothing was changed")]
     Version(#[from] VersionError),
-    /// `rollback` holds the version that is running again.
+    /// On success, `rollback` contains the version that is running again.
     #[error(
         "version {version} failed the post-upgrade health check: {reason}. {}; run `journalctl -u jaco` on that \
          node for details",

@@ -13,8 +13,8 @@ use crate::status::DaemonStatus;
 /// How long the new daemon has to pass the health check, and how long the old one has to start again after a rollback.
 /// `TimeoutStopSec` of `jaco-upgrade.service` and the control plane's `FINISH_TIMEOUT` must allow for both.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the daemon must stay healthy without interruption. The cluster state still holds the status that its
-/// predecessor reported, and the leader needs 3 s to detect missed heartbeats.
+/// How long the daemon must stay healthy without interruption. Right after the restart, the cluster state still shows
+/// the previous daemon's status, and the leader needs 3 s to detect missed heartbeats.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct HealthCheck<'a> {
     /// The version that it must report.
     pub(crate) version: &'a str,
-    /// Whether the node must be ready. A release is not blamed for a node that was not ready before the upgrade.
+    /// Whether the node must be ready. False if the node was not ready before the upgrade either.
     pub(crate) must_be_ready: bool,
 }
 
@@ -95,7 +95,8 @@ async fn restart(systemd: &impl Systemd) -> io::Result<()> {
     systemd.restart_unit(HEALTH_CHECK_TIMEOUT).await
 }
 
-/// systemd restarts a daemon that has crashed, so an active unit is not enough.
+/// Returns whether the same daemon process is still running. An active unit is not enough, because systemd restarts a
+/// crashed daemon.
 async fn is_still_running(systemd: &impl Systemd, invocation_id: &str) -> bool {
     systemd.unit_property("ActiveState").await == "active"
         && systemd.unit_property("InvocationID").await == invocation_id

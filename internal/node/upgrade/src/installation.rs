@@ -72,7 +72,7 @@ impl<'a> Installation<'a> {
             self.roll_back().map_err(InstallationError::Preparation)?;
         }
         let mut staged = self.stage(tarball).map_err(InstallationError::Preparation)?;
-        // A later upgrade determines from the daemon's files how far this one got.
+        // Rename `jacod` last, because a later upgrade checks its `.new` and `.prev` files to detect an interruption.
         staged.put_last("jacod");
         if let Err(cause) = run_daemon(programs, &staged_path(&self.layout.daemon()), "config").await {
             return Err(InstallationError::Incompatible { version: version.to_owned(), cause });
@@ -151,7 +151,7 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     one.dev() == other.dev() && one.ino() == other.ino()
 }
 
-/// The directory also contains the units of other software.
+/// Returns whether a path is the `.prev` file of a JACO unit. The directory also contains the units of other software.
 fn is_our_previous_unit(path: &Path) -> bool {
     let is_previous = path.extension() == Some(OsStr::new("prev"));
     let is_ours = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"jaco"));
@@ -168,7 +168,8 @@ fn keep_previous(target: &Path) -> io::Result<()> {
     fs::hard_link(target, &previous).map_err(at_path(&previous))
 }
 
-/// Renames a second hard link, so that the `.prev` file remains: package scripts use it to detect an upgrade.
+/// Restores a file from its `.prev` file. Renames a second hard link, so that the `.prev` file remains: package scripts
+/// use it to detect an upgrade.
 fn restore_previous(previous: &Path) -> io::Result<()> {
     let target = previous.with_extension("");
     let link = previous.with_extension("back");

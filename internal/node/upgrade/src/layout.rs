@@ -13,7 +13,8 @@ pub struct Layout {
     pub(crate) bin_dir: PathBuf,
     /// The directory that contains their systemd units.
     pub(crate) unit_dir: PathBuf,
-    /// The lock file, which only root can open. Any user could lock the binary directory.
+    /// The lock file, which only root can open. The binary directory is not used as the lock, because any user could
+    /// lock it.
     pub(crate) lock: PathBuf,
     /// The key file that overrides the built-in key, for releases that an operator builds or after the old key was
     /// lost.

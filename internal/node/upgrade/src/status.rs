@@ -41,8 +41,8 @@ impl DaemonStatus {
     }
 
     fn new(own: NodeStatusResponse, cluster: &ClusterStatusResponse) -> DaemonStatus {
-        // The leader writes the version to the node's record, which proves that it receives heartbeats from this very
-        // daemon. No record matches the hostname of a host that was renamed after joining.
+        // The leader writes the version to the node's record, so a matching version proves that the leader receives
+        // this daemon's heartbeats. If the host was renamed after joining, no record matches and the check passes.
         let mut own_records = cluster.nodes.iter().filter(|node| node.hostname == own.hostname);
         let is_registered = own_records.all(|node| node.version == own.version);
         DaemonStatus {

@@ -136,7 +136,7 @@ impl InitialState {
         }
         match DaemonStatus::query_with_retries(machine).await {
             Ok(daemon) => InitialState::Responsive(daemon),
-            // The upgrade may be what repairs the daemon.
+            // Continue, because the upgrade may repair the daemon.
             Err(error) => {
                 warn_without_lock(machine, &error);
                 InitialState::Unresponsive
@@ -320,14 +320,15 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         Ok(())
     }
 
-    /// `without_quorum` tolerates a cluster that cannot respond, but never takes the lock from another node.
+    /// Acquires the upgrade lock. With `without_quorum`, continues without the lock if the cluster cannot respond, but
+    /// never if another node holds it.
     async fn require_lock(&mut self, without_quorum: bool) -> Result<(), UserError> {
         let Err(error) = self.acquire_lock(rand::random()).await else { return Ok(()) };
         let is_held_elsewhere = error.code == ErrorCode::Conflict;
         if is_held_elsewhere || !without_quorum {
             return Err(error);
         }
-        // The release may be exactly what restores the quorum.
+        // Continue, because the upgrade may restore the quorum.
         warn_without_lock(self.machine, &error);
         Ok(())
     }
@@ -373,7 +374,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
 }
 
 impl Outcome {
-    /// The cluster treats a report without an error code as a success.
+    /// Builds the report for the cluster, which treats an empty error code as success.
     fn report(&self, failure: Option<&UserError>) -> UpgradeOutcome {
         UpgradeOutcome {
             from: self.from.clone(),

@@ -5,21 +5,21 @@
 //!
 //! 1. The `tracker` polls the list of problems every few seconds. A root cause *fires* an alert once it has lasted for
 //!    its pending period. The problems that result from it are its *symptoms*, and fire no alerts of their own.
-//! 2. The tracker knows what each *target* has been notified of. Whatever is outstanding becomes the target's next
-//!    `message`.
-//! 3. The `outbox` sends each target one message at a time, at the rate that its service allows.
+//! 2. The tracker records which notifications each *target* (such as a Slack channel) has received. The outstanding
+//!    ones become the target's next `message`.
+//! 3. The `outbox` sends each target one message at a time, at the rate that the target's service allows.
 //! 4. The alert *resolves* once its problem and symptoms have been absent for the resolve delay. It is deleted when
-//!    every target has been notified of that.
+//!    every target has been notified of the resolution.
 //!
 //! Invariants:
-//! - A target counts as notified only after it responds, and that is stored. A new leader therefore loses no message,
-//!   but may repeat one.
-//! - The leader works on its own copy of the state, so it keeps sending while the store rejects writes, as on a full
-//!   disk.
+//! - Delivery is at least once: a notification is recorded only after the target responds. A new leader therefore loses
+//!   no message, but may repeat one.
+//! - The leader works on an in-memory copy of the state, so it keeps sending while the store rejects writes, as on a
+//!   full disk.
 //! - An alert does not resolve while the node that reports it is unresponsive.
-//! - A target's URL is encrypted in the store. No part of it, or of a response body, appears in a log or an error.
+//! - A target's URL is encrypted in the store. No part of the URL, or of a response body, appears in a log or an error.
 //!
-//! A node without a quorum runs a second, in-memory tracker for that one problem.
+//! A node without a quorum runs a second, in-memory tracker that alerts only on the loss of quorum.
 
 mod commands;
 mod error;

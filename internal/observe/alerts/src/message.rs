@@ -44,8 +44,8 @@ pub(crate) fn cluster_name(view: &View) -> String {
     cluster.name.chars().filter(|letter| !letter.is_control()).take(length).collect()
 }
 
-/// Whether the cluster was restored from a backup, and may be running alongside the original, which has the same name
-/// and targets.
+/// Whether the cluster was restored from a backup. The original cluster may still be running, with the same name and
+/// alert targets.
 pub(crate) fn is_restored(view: &View) -> bool {
     view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
 }
@@ -112,8 +112,8 @@ impl Message {
         format!("{} {stage}{what}{more}", self.prefix())
     }
 
-    /// Returns the body, within `limit` as measured by `length`. If the full text does not fit, it is reduced to
-    /// headlines, and then to as many as fit.
+    /// Returns the body, within `limit` as measured by `length`. If the full text does not fit, the body has only
+    /// headlines, and omits those that still do not fit.
     pub(crate) fn text(&self, limit: usize, length: impl Fn(&str) -> usize) -> String {
         if self.notices.is_empty() {
             return format!("This is a test alert from {}. Alerts for this cluster will be sent here.", self.sender);

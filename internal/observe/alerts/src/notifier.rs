@@ -12,12 +12,12 @@ use jaco_state::BoxFuture;
 use crate::message::Message;
 use crate::target::{Service, Target};
 
-/// Why a delivery failed. Each reason is our own text, and never quotes the target.
+/// Why a delivery failed. The reason never quotes the target's response or URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeliveryError {
     /// A retry may succeed, but not before the delay that the target requested.
     Retryable(String, Option<Duration>),
-    /// Someone must change something first.
+    /// The target rejected the message. A retry cannot succeed until an operator fixes the cause.
     Rejected(String),
     /// The target's service forbids retries.
     Gone(String),

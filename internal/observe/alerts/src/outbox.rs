@@ -102,7 +102,8 @@ impl Outbox {
     pub(crate) async fn next(&mut self) -> (Delivery, Result<(), DeliveryError>) {
         match self.sending.join_next().await {
             Some(Ok(ended)) => ended,
-            // Otherwise its target would wait forever. The supervisor restarts the sender.
+            // Propagate the panic, or the task's target would stay marked as sending forever. The supervisor restarts
+            // the sender.
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Some(Err(_)) | None => std::future::pending().await,
         }

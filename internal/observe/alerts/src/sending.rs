@@ -1,4 +1,5 @@
-//! Runs alerting on this node: for the cluster while the node is the leader, and for itself while it has no quorum.
+//! Runs alerting on this node. The node sends the cluster's alerts while it is the leader, and its own no-quorum alert
+//! while it has no quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,8 +55,8 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    /// Waits until the next check is due or a delivery finishes. A successful notification should be stored
-    /// immediately.
+    /// Waits until the next check is due or a delivery finishes. Returning early lets the caller store a successful
+    /// notification immediately.
     async fn wait(&mut self, clock: &dyn Clock, until: Instant) {
         tokio::select! {
             () = sleep_until(until) => {}
@@ -79,7 +80,8 @@ impl Alerts {
         Alerts(Arc::new(parts))
     }
 
-    /// Sends alerts. It never returns, and must not run twice concurrently. Without any target, it only polls for one.
+    /// Sends alerts. Never returns, and must not run twice concurrently. While no target is configured, it only checks
+    /// whether one was added.
     pub async fn run(&self) {
         tokio::join!(self.run_cluster_alerts(), self.run_node_alerts());
     }
@@ -149,7 +151,8 @@ impl Alerts {
             let should_notify = |target: &&AlertTarget| {
                 let is_gone =
                     stored.and_then(|state| state.failures.get(&target.id())).is_some_and(|failure| failure.is_final);
-                // If this node could not send while it was partitioned, the leader has already reported that.
+                // Once quorum is back, notify only the targets that received this node's alert. For the other targets,
+                // the leader has already reported the outage.
                 let was_notified = pipeline.tracker.alerts.values().any(|alert| alert.told.contains_key(&target.id()));
                 !is_heartbeat(target)
                     && !is_gone
@@ -234,7 +237,7 @@ impl Alerts {
         Ok(v1::TestAlertsResponse { failures, hostname: self.0.hostname.to_string() })
     }
 
-    /// Commits an operator's command. A retried request succeeds if the first attempt did.
+    /// Commits an operator's command. Idempotent for a given request ID.
     ///
     /// Errors: those of [`Command`], and `version_incompatible` below [`jaco_types::ClusterMeta::ALERTS_LEVEL`].
     pub async fn commit(&self, command: &Command, identity: &str, request: Option<RequestId>) -> Result<(), UserError> {

@@ -27,7 +27,8 @@ impl Silences {
     }
 }
 
-/// Whether a silence for this subject could match anything. A mistyped subject would silently let its alerts through.
+/// Whether a silence for this subject could match any alert. This catches typos, which would create a silence with no
+/// effect.
 pub(crate) fn is_known_subject(view: &View, subject: &str) -> bool {
     let (deployment, service) =
         subject.split_once('/').map_or((subject, None), |(name, service)| (name, Some(service)));

@@ -23,8 +23,8 @@ pub(crate) enum Service {
     Ntfy,
     Telegram,
     Mail,
-    /// Receives a request every minute instead of alerts. It is meant for a service that raises an alarm when the
-    /// requests stop.
+    /// A dead man's switch. It receives a request every minute instead of alerts, and raises an alarm when the requests
+    /// stop.
     Heartbeat,
 }
 

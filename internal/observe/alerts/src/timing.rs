@@ -1,4 +1,5 @@
-//! Defines the pending period and the resolve delay for each problem kind. Does no I/O.
+//! Defines, for each problem kind, the pending period (how long a problem must last before its alert fires) and the
+//! resolve delay (how long it must be absent before the alert resolves). Does no I/O.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ pub(crate) const REPEAT_INTERVAL_MS: u64 = 4 * 3_600_000;
 /// The pending period of a symptom that outlasts its root cause. The effects of a failed node take a few minutes to
 /// clear.
 pub(crate) const SYMPTOM_PENDING_PERIOD: Duration = Duration::from_mins(5);
-/// An alert that fires again within this window after resolving needs half the window as its resolve delay.
+/// An alert that fires again within this window after resolving is flapping. Its resolve delay is then half the window.
 pub(crate) const FLAP_WINDOW: Duration = Duration::from_mins(30);
 
 pub(crate) fn pending_period(kind: Kind) -> Duration {
@@ -39,7 +40,7 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
         Some(Kind::NoQuorum | Kind::NodeDown) => 15,
         // After a restart, a daemon needs three minutes to detect these again.
         Some(Kind::RouteErrors) => 240,
-        // A forecast close to its horizon tends to flap.
+        // A disk-full forecast that is close to the alert threshold tends to flap.
         Some(Kind::DiskFull) => 600,
         Some(
             Kind::NodeImpaired

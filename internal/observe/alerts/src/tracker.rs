@@ -10,9 +10,9 @@ use crate::message::{Notice, Stage};
 use crate::silence::Silences;
 use crate::timing::{FLAP_WINDOW, REPEAT_INTERVAL_MS, SYMPTOM_PENDING_PERIOD, pending_period, resolve_delay};
 
-/// These limits ensure that all alerts fit into one record.
+/// The maximum number of alerts. Together with the limits below, it ensures that all alerts fit into one record.
 pub(crate) const MAX_ALERTS: usize = 80;
-/// The remaining capacity is reserved for more urgent alerts.
+/// Warnings stop firing at this many firing alerts, which reserves the remaining capacity for more urgent ones.
 const MAX_ALERTS_FOR_WARNING: usize = 50;
 const MAX_ALERTS_FOR_CRITICAL: usize = 70;
 const MAX_SYMPTOMS: usize = 8;
@@ -42,7 +42,7 @@ impl Now {
 #[derive(Debug)]
 struct Pending {
     since: Duration,
-    /// How much of that time the problem's node was unresponsive.
+    /// The total time for which the period was paused, because the reporting node was unresponsive.
     paused: Duration,
     checked_at: Duration,
     reporter: Option<Hostname>,
@@ -51,14 +51,14 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     pub(crate) alerts: BTreeMap<String, Alert>,
-    /// Whether the alerts differ from the stored ones in more than their texts.
+    /// Whether the alerts must be stored again. Changes to their texts alone do not count.
     pub(crate) is_changed: bool,
     pending: BTreeMap<String, Pending>,
     /// The keys of all symptoms of each firing alert. The record stores only the first few.
     symptoms: BTreeMap<String, BTreeSet<String>>,
     /// For each firing alert, since when its problem and symptoms have all been absent.
     absent_since: BTreeMap<String, Duration>,
-    /// When alerts recently resolved, and which of them have fired again since.
+    /// When each recently resolved alert resolved. `refired` lists the ones that have fired again since.
     ended: BTreeMap<String, Duration>,
     refired: BTreeSet<String>,
     /// The firing alerts that are not repeated, because their problem is currently absent or expected.
@@ -90,8 +90,8 @@ impl<'a> Snapshot<'a> {
         Snapshot { by_key: problems.iter().map(|problem| (key(problem), problem)).collect(), symptoms }
     }
 
-    /// Updates an alert's texts and symptoms. A symptom that outlasts its root cause stays with the alert, until it has
-    /// another root cause.
+    /// Updates an alert's texts and symptoms. A symptom that outlasts its root cause stays with the alert until another
+    /// root cause is found for the symptom.
     fn describe(&self, alert: &mut Alert, known: &mut BTreeSet<String>, problem: Option<&Problem>) {
         let caused =
             problem.and_then(|problem| self.symptoms.get(problem.id().as_str())).map_or(&[][..], Vec::as_slice);
@@ -144,7 +144,8 @@ impl Tracker {
             let needed =
                 if self.refired.contains(key) { FLAP_WINDOW / 2 } else { resolve_delay(Kind::parse(&alert.kind)) };
             if now.monotonic.saturating_sub(absent_at) >= needed {
-                // A target that was unreachable must still learn what happened.
+                // A target that missed the firing notification still receives the resolution, unless the alert is
+                // silenced.
                 let is_owed = |target: &&String| alert.told.contains_key(*target) || !silences.cover(alert);
                 alert.owed = targets.iter().filter(is_owed).cloned().collect();
                 alert.ended_at_ms = Some(now.wall_ms_at(absent_at));
@@ -217,7 +218,8 @@ impl Tracker {
             self.alerts.insert(key, alert);
             self.is_changed = true;
         }
-        // An impaired node often misses heartbeats, which hides its problems. That only pauses their pending periods.
+        // An impaired node often misses heartbeats, which temporarily hides its problems. Pause their pending periods
+        // instead of resetting them.
         for (key, wait) in waited {
             let paused = wait.paused + now.monotonic.saturating_sub(wait.checked_at);
             if paused <= MAX_PAUSE && wait.reporter.as_ref().is_some_and(|node| findings.unseen.contains(node)) {
@@ -236,8 +238,8 @@ impl Tracker {
         self.is_changed |= self.alerts.len() != before;
     }
 
-    /// Returns the notices that are due for a target. If one repeat is due, all others are included, so that they stay
-    /// in one message.
+    /// Returns the notices that are due for a target. If one alert is due to be repeated, all repeatable alerts are
+    /// included, so that they stay in one message.
     pub(crate) fn due(&self, target: &str, silences: &Silences, now_ms: u64) -> Vec<Notice> {
         let may_repeat = |key: &String, alert: &Alert| {
             alert.ended_at_ms.is_none() && !self.quiet.contains(key) && !silences.cover(alert)

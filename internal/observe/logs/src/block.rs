@@ -134,13 +134,13 @@ pub(crate) struct State {
     /// The lines that were deleted to free disk space.
     #[prost(message, optional, tag = "3")]
     pub(crate) evicted: Option<Span>,
-    /// The timestamp of the latest line in the segments when the journal last lost its first block, and with it the
-    /// positions. Otherwise 0.
+    /// Set if the journal's first block, which contains the read positions, was lost: the timestamp of the latest line
+    /// in the segments at that time. Otherwise 0.
     #[prost(uint64, tag = "4")]
     pub(crate) positions_lost_at_ns: u64,
 }
 
-/// What a search needs to know about a block before it reads the body.
+/// The block metadata that a search checks before it reads the body.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Header {
     /// `None` if the block has no lines.
@@ -234,7 +234,7 @@ fn number_of(stream: LogStream) -> u64 {
     }
 }
 
-/// An output stream that only a later release knows is treated as standard output.
+/// Decodes an output stream number. An unknown number from a later release is treated as standard output.
 fn stream_of(number: u64) -> LogStream {
     match number {
         1 => LogStream::Stderr,

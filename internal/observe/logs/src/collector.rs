@@ -59,7 +59,7 @@ struct Progress {
     latest_ns: u64,
     /// The request that was current when the last finished read began.
     read_for: Option<ReadRequest>,
-    /// Why that read failed.
+    /// Why the last finished read failed.
     failure: Option<UserError>,
 }
 
@@ -198,7 +198,7 @@ impl Logs {
         warnings.into_iter().flatten().collect()
     }
 
-    /// Returns the last lines in Docker's log that are not stored. They have no sequence numbers. Replaces
+    /// Returns the last lines in Docker's log that are not stored. They have no sequence numbers. Used instead of
     /// [`Logs::catch_up`] while the disk is full.
     pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(LogStreamId, Entry)> {
         let parts = self.parts();
@@ -253,7 +253,7 @@ impl Logs {
         };
         let failure = match timeout_at(deadline, caught_up).await {
             Ok(Ok(())) => return None,
-            // The container's removal waited for its lines to be stored.
+            // The container was removed, and its lines were stored before that.
             Ok(Err(_)) if followed.is_complete() => return None,
             Ok(Err(error)) => Some(error),
             Err(_) => followed.progress.borrow().failure.clone(),

@@ -26,14 +26,14 @@ const AVOID_PERIOD: Duration = Duration::from_secs(60);
 /// Fewer lines are not worth the compressor's memory.
 const MIN_LINES_TO_COMPRESS: usize = 64;
 
-/// Returns the node that receives the next lines of `own`. `failed_at` holds when each node last failed to accept
+/// Returns the node that receives the local node's next lines. `failed_at` records when each node last failed to accept
 /// lines.
 fn receiver(view: &View, own: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> Option<Node> {
     let others = view.list::<Node>().filter(|node| node.id != own && !is_down(view, node.id));
     others.min_by_key(|node| (failed_at.get(&node.id), node.id.0.wrapping_sub(own.0))).cloned()
 }
 
-/// Returns whether a different node would receive the lines of `own` if all nodes were healthy.
+/// Returns whether a different node would receive the local node's lines if all nodes were healthy.
 fn is_fallback(view: &View, own: NodeId, receiver: &Node) -> bool {
     let distance = |node: &Node| node.id.0.wrapping_sub(own.0);
     view.list::<Node>().any(|node| node.id != own && distance(node) < distance(receiver))
@@ -72,8 +72,8 @@ impl Logs {
         }
     }
 
-    /// After a daemon start, assumes that the usual receiver has everything except the journals. Otherwise new lines
-    /// would queue behind all old ones.
+    /// After a daemon start, assumes that the usual receiver already has all lines except those in the journals.
+    /// Otherwise new lines would queue behind all old ones.
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
             Ok(Cursor::from_iter(
@@ -107,8 +107,8 @@ impl Logs {
         Ok(true)
     }
 
-    /// Stores another node's lines. The response contains, for each log stream, the sequence number from which this
-    /// node has no lines.
+    /// Stores another node's lines. The response contains, for each log stream, the next sequence number that this node
+    /// needs.
     pub async fn store_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
         let mut cursor = v1::LogCursor::default();
         for (log_stream, bytes) in request.blocks {

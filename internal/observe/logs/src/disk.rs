@@ -13,7 +13,7 @@ use jaco_types::{DeploymentName, LogLine, LogStream, NodeId, ServiceName};
 use crate::block::{Entry, Position, Source, State};
 use crate::log_stream::LogStreamFiles;
 
-/// The logs keep this much space on a disk that something else has filled, so that the newest lines can show why.
+/// The minimum quota if other data has filled the disk, so that the newest lines are available to show the cause.
 const MIN_QUOTA_BYTES: u64 = 8 << 20;
 /// No lines are stored with less free space than this. It is twice what the state store requires for a write.
 const MIN_FREE_BYTES: u64 = 64 << 20;
@@ -83,8 +83,8 @@ pub(crate) struct LineBatch {
 pub(crate) struct Disk {
     options: Options,
     pub(crate) log_streams: BTreeMap<LogStreamId, LogStreamFiles>,
-    /// The minimum sequence number for a new line: the daemon's start time in microseconds. No number is therefore
-    /// reused, even if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
+    /// The minimum sequence number for a new line: the daemon's start time in microseconds. This prevents reusing a
+    /// number if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
     min_number: u64,
     /// Whether the disk had space for more lines when it was last measured.
     had_space: bool,
@@ -146,7 +146,8 @@ impl Disk {
         Ok(log_stream.next())
     }
 
-    /// Frees space before a log stream starts a new journal. It grows only a little until the next one.
+    /// Returns a log stream for writing, and frees space first if it needs a new journal. Disk usage grows only a
+    /// little between two journals.
     fn writable(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
         if !self.had_space || self.log_streams.get(name).is_none_or(LogStreamFiles::has_full_journal) {
             self.ensure_space()?;
@@ -225,7 +226,7 @@ impl Disk {
         self.log_streams.get(name).map_or(0, LogStreamFiles::positions_lost_at_ns)
     }
 
-    /// Forgets the positions of all other containers.
+    /// Removes the read positions of all containers except these.
     pub(crate) fn retain_positions(&mut self, containers: &BTreeSet<String>) {
         for log_stream in self.log_streams.values_mut() {
             log_stream.positions().retain(|id, _| containers.contains(id));

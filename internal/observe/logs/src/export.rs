@@ -50,7 +50,7 @@ impl Receiver for LogServer {
 /// Why lines are not reaching the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportFailure {
-    /// The reason, in JACO's words rather than the server's.
+    /// The reason. It does not include text from the server.
     pub reason: String,
     /// The time of the first of the consecutive failures, in milliseconds since the Unix epoch.
     pub since_ms: u64,
@@ -96,8 +96,7 @@ impl Logs {
             max_bytes = (max_bytes + max_bytes / 16 + 1).min(MAX_BATCH_BYTES);
             cursor.extend(next);
             self.save_export_cursor(&cursor).await?;
-            // Only newly arrived lines can make a batch too small. Any others are a backlog, which is sent without
-            // delay.
+            // Wait only if a small batch consisted of newly arrived lines. A backlog is sent without delay.
             if bytes < max_bytes / 16 && appended.has_changed().unwrap_or(false) {
                 sleep(LINGER).await;
             }
@@ -158,7 +157,7 @@ impl Logs {
         Ok(cursor)
     }
 
-    /// If the disk is full, the export continues, and a restart resends more lines.
+    /// Saves the cursor. A full disk is ignored: the export continues, and a restart resends more lines.
     async fn save_export_cursor(&self, cursor: &Cursor) -> Result<(), UserError> {
         let path = self.export_cursor_path();
         let cursor = cursor.clone();

@@ -1,4 +1,4 @@
-//! Keeps gaps in memory until the disk has space for them.
+//! Keeps gaps (markers for missing log lines) in memory until the disk has space for them.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -167,8 +167,8 @@ impl Logs {
             let logs = self.clone();
             let now_ms = self.parts().clock.now_ms();
             let expire = move |disk: &mut disk::Disk| {
-                // List the containers under the lock, so that the list includes every container that already has a
-                // position.
+                // List the containers under the disk lock, so that the list includes every container that already has a
+                // read position.
                 if let Some(containers) = logs.0.collector.containers() {
                     disk.retain_positions(&containers);
                 }

@@ -112,7 +112,7 @@ impl LogStreamFiles {
         Ok(log_stream)
     }
 
-    /// Returns whether the file exists.
+    /// Loads the `current` file and truncates a partially written end. Returns whether the file exists.
     fn recover_current(&mut self) -> io::Result<bool> {
         let path = self.dir.join(CURRENT);
         let Some(bytes) = if_present(fs::read(&path))? else { return Ok(false) };
@@ -163,7 +163,7 @@ impl LogStreamFiles {
         self.next
     }
 
-    /// Returns the sequence number from which lines are in the journal.
+    /// Returns the sequence number at which the journal starts. Earlier lines are in segments.
     pub(crate) fn sealed_next(&self) -> u64 {
         self.state.sealed_next
     }
@@ -198,8 +198,8 @@ impl LogStreamFiles {
         self.journal.bytes >= FULL_JOURNAL_BYTES
     }
 
-    /// The sequence numbers must increase, starting at [`LogStreamFiles::next`] or later. On error, neither the lines nor the
-    /// positions are stored.
+    /// Appends lines and a state change. The sequence numbers must increase, starting at [`LogStreamFiles::next`] or
+    /// later. On error, neither the lines nor the positions are stored.
     pub(crate) fn append(&mut self, entries: &[Entry], change: State) -> io::Result<()> {
         if self.has_full_journal() {
             self.seal()?;
@@ -209,7 +209,8 @@ impl LogStreamFiles {
 
     fn write_plain(&mut self, entries: &[Entry], mut change: State) -> io::Result<()> {
         if self.journal.bytes == 0 {
-            // Once the journal has a first block, nothing else tells the next start that positions were lost.
+            // Record the loss of the positions in the first block. The next start could not detect it otherwise,
+            // because the journal then has a first block again.
             change.positions_lost_at_ns = self.state.positions_lost_at_ns;
         }
         let block = block::encode(entries, Encoding::Plain, Some(change.clone()))?;
@@ -239,7 +240,7 @@ impl LogStreamFiles {
         Ok(())
     }
 
-    /// The old file is replaced rather than truncated, because searches may still be reading it.
+    /// Starts a new journal. The old file is replaced rather than truncated, because searches may still be reading it.
     fn begin_journal(&mut self) -> io::Result<()> {
         self.journal.blocks.clear();
         self.state.sealed_next = self.next;
@@ -389,8 +390,8 @@ impl LogStreamFiles {
     }
 }
 
-/// Returns the new end offset. On error, truncates the file back to `offset`. Recreates the directory, which an
-/// operator may have deleted to free disk space.
+/// Writes at `offset` and returns the new end offset. On error, truncates the file back to `offset`. Recreates the
+/// directory, which an operator may have deleted to free disk space.
 fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<u64> {
     let open = || File::options().write(true).create(true).truncate(false).open(path);
     let file = match if_present(open())? {

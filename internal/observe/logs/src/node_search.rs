@@ -115,8 +115,8 @@ impl Logs {
         let own = self.parts().node;
         let search = request.search.get_or_insert_default();
         let mut cursor = search.after.take().unwrap_or_default().next;
-        // The cursor covers all log streams that this node had, so any other one is new, regardless of this node's
-        // clock.
+        // The cursor covers all log streams that this node had, so all lines of any other log stream are new. Drop the
+        // time filter, which depends on this node's clock.
         if cursor.contains_key(&own.to_string()) {
             search.from_ms = None;
         }

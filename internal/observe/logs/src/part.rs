@@ -149,7 +149,7 @@ impl Block {
     }
 }
 
-/// The missing end of a truncated file reads as zeros, which fail the checksums.
+/// Reads a byte range. The missing end of a truncated file reads as zeros, which fail the checksums.
 fn read(file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
     match file.read_exact_at(&mut bytes, range.start) {

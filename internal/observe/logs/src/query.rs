@@ -73,7 +73,7 @@ impl Query {
         self.replica.is_empty() || replica == self.replica
     }
 
-    /// Gaps that apply to a whole service have no replica.
+    /// Returns whether a line's source matches. A gap for a whole service has no replica, and always matches.
     fn wants_source(&self, source: &Source) -> bool {
         source.replica.is_empty()
             || (self.wants_replica(&source.replica) && self.revision.is_none_or(|revision| revision == source.revision))
@@ -105,7 +105,8 @@ impl Query {
         }
     }
 
-    /// A gap matches regardless of its text, because the missing lines might have matched.
+    /// Returns whether a line matches. A gap matches regardless of its text, because the missing lines might have
+    /// matched.
     pub(crate) fn wants(&self, line: &Candidate<'_>) -> bool {
         line.time_ns >= self.since_ns
             && line.since_ns < self.until_ns
@@ -134,8 +135,8 @@ impl Query {
         })
     }
 
-    /// Returns the group of lines that share one tail: those of a current replica, or those of all former replicas of a
-    /// service. Returns `None` for lines that a tail excludes.
+    /// Returns a line's *tail group*, the set of lines that the tail limit applies to: those of one current replica, or
+    /// those of all former replicas of a service. Returns `None` for lines that a tail excludes.
     pub(crate) fn tail_group<'a>(&self, service: &'a str, replica: &'a str) -> Option<&'a str> {
         if !self.replica.is_empty() || self.replicas.contains_key(replica) {
             return self.wants_replica(replica).then_some(replica);

@@ -8,7 +8,7 @@ use crate::Logs;
 use crate::block::Source;
 use crate::disk::{LineBatch, LogStreamId};
 
-/// What a line is about.
+/// The service, replica and revision that recorded lines are attributed to.
 pub struct Subject {
     /// The deployment.
     pub deployment: DeploymentName,

@@ -59,7 +59,8 @@ pub(crate) fn line_to_wire(line: LogLine) -> v1::LogLine {
     }
 }
 
-/// Gaps that apply to a whole service have no host, so they get the hostname of the node whose files lack the lines.
+/// Converts an entry to its API message. A gap for a whole service has no host, so it is attributed to the local node,
+/// whose files lack the lines.
 pub(crate) fn entry_to_wire(log_stream: &LogStreamId, entry: Entry, own_host: &str) -> v1::LogLine {
     let Entry { number, source, line, .. } = entry;
     v1::LogLine {

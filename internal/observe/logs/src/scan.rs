@@ -88,7 +88,7 @@ pub(crate) struct Scan {
     query: Arc<Query>,
     /// Set while the scan is searching for the blocks of a tail.
     tail: Option<Tail>,
-    /// How many more lines of each group precede its tail.
+    /// For each tail group, how many more lines to skip before its tail starts.
     surplus: BTreeMap<String, u64>,
     /// Keyed by earliest timestamp. In this map and the next, the last number in the key only breaks ties.
     unread: BTreeMap<(u64, u64), Unread>,

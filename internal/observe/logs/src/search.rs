@@ -99,7 +99,8 @@ impl Search {
     }
 }
 
-/// Builds the per-node request: fixes the start time of the search, and lists the replicas that a tail is counted by.
+/// Builds the per-node request: resolves the search's start time, and lists the replicas that the tail limit applies
+/// to.
 fn node_request(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogSearch {
     let mut search = request.search.unwrap_or_default();
     let since_ms = request.since_ms.unwrap_or(DEFAULT_SINCE.as_millis() as u64);
@@ -135,7 +136,8 @@ fn run_of<'v>(view: &'v View, replica: &str) -> Option<&'v ReplicaObserved> {
     if view.get::<ReplicaDesired>(replica)?.is_run() { view.get::<ReplicaObserved>(replica) } else { None }
 }
 
-/// Docker records the start time after the process has printed its first lines.
+/// Returns a lower bound for the timestamps of a run's lines. It includes a margin, because Docker records the start
+/// time after the process has printed its first lines.
 fn earliest_line_ms(run: &ReplicaObserved) -> Option<u64> {
     let first_ms = run.history.iter().map(|change| change.at_ms).chain(run.started_at_ms).min()?;
     Some(first_ms.saturating_sub(2000))

@@ -8,7 +8,7 @@ use crate::problem::{Kind, Problem, cause_among};
 
 const ADVICE: &str = "see `jaco backup status`";
 
-/// `known` contains the possible root causes.
+/// Returns the backup problems. `candidates` contains the possible root causes.
 pub(crate) fn find(view: &View, now_ms: u64, is_limited: bool, known: &[Problem]) -> Vec<Problem> {
     let Some(status) = jaco_backup::status(view, None, is_limited, now_ms) else { return Vec::new() };
     if status.is_paused {

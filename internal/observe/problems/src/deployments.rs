@@ -12,7 +12,7 @@ use crate::Facts;
 use crate::problem::{Kind, Problem, cause_among};
 use crate::replicas::Service;
 
-/// `of_nodes` contains the node problems, which are possible root causes.
+/// Returns the deployment's problems. `node_problems` are possible root causes.
 pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes: &[Problem]) -> Vec<Problem> {
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     let Some(revision) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
@@ -97,7 +97,8 @@ fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Probl
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
     let last = failures.clone().next()?;
     let first = failures.last()?;
-    // The aborted update already reports this, and the job does not run again until the next update.
+    // A failed migration of an aborted update is already reported as a failed rollout, and does not run again until the
+    // next update.
     if last.trigger == RunTrigger::PreDeploy && last.revision != deployment.active_revision {
         return None;
     }

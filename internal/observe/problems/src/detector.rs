@@ -28,7 +28,8 @@ pub trait Sources: Send + Sync + 'static {
     /// Fetches another node's health data. It must finish quickly, because `jaco status` waits for it.
     fn health_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>>;
 
-    /// Returns how long this node has had no quorum, or `None` if that is no longer than an election takes.
+    /// Returns how long this node has had no quorum. Returns `None` if it has a quorum, or if the outage is still
+    /// within the duration of a normal election.
     fn no_quorum_for(&self) -> Option<Duration>;
 }
 
@@ -37,7 +38,7 @@ pub trait Sources: Send + Sync + 'static {
 pub struct Findings {
     /// All problems, including expected ones.
     pub problems: Vec<Problem>,
-    /// The nodes whose own problems cannot currently be observed.
+    /// The nodes without current health data, whose local problems therefore cannot be detected.
     pub unseen: BTreeSet<Hostname>,
 }
 

@@ -27,7 +27,7 @@ pub struct Disks {
     pub engine: Option<Disk>,
 }
 
-/// Tracks both disks.
+/// Tracks the growth of the data directory's disk and Docker's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatches {
     data: DiskWatch,

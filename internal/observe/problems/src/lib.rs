@@ -1,8 +1,8 @@
 //! Detects the cluster's problems: what is wrong, since when, and what to do. `jaco status`, the metrics and the alerts
 //! all use this one list.
 //!
-//! [`find`] is a pure function of a view and of the nodes' health data (`v1::Vitals`): what only a node knows about
-//! itself, such as its free disk space. A [`ProblemDetector`] collects that data.
+//! [`find`] is a pure function of a view of the cluster state and of the nodes' health data (`v1::Vitals`). Health data
+//! is node-local information, such as free disk space. A [`ProblemDetector`] collects it.
 //!
 //! - A problem that results from another one is a *symptom*, and refers to its *root cause*. A root cause has no cause
 //!   itself.
@@ -92,8 +92,8 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
     problems
 }
 
-/// Takes the problem's start time from its firing alert. The records keep only the latest failures of a replica or job,
-/// and no time for a node's details.
+/// Backdates the problem to the start time of its firing alert. The records may not show when it began: they keep only
+/// the latest failures of a replica or job, and node status details have no timestamp.
 fn apply_alert_start_time(view: &View, problem: &mut Problem) {
     let alerts = view.get::<AlertState>(CLUSTER_KEY).into_iter().flat_map(|state| state.alerts.values());
     let mut firing = alerts.filter(|alert| alert.ended_at_ms.is_none());

@@ -80,7 +80,8 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// The periods over which the growth rate is measured. Each forecasts four to six times as far ahead.
+    /// The periods over which the growth rate is measured. The forecast for a period looks four to six times as far
+    /// ahead as the period is long.
     pub const PERIODS_MS: [u64; 2] = [60 * MINUTE_MS, 6 * 60 * MINUTE_MS];
     const HORIZONS_MS: [u64; 2] = [6 * 60 * MINUTE_MS, 24 * 60 * MINUTE_MS];
     /// The number of data points that [`DiskWatch::update_rates`] needs for each period.

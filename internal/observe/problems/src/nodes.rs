@@ -18,7 +18,8 @@ use crate::problem::{Kind, Problem};
 const DISK_DETAILS: [&str; 2] = [DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL];
 const HOUR_MS: u64 = 3_600_000;
 
-/// Returns the problem for a node that has had no quorum since this time. Everything else that it knows may be stale.
+/// Returns the problem for a node that has had no quorum since this time. The node's view of all other problems may be
+/// stale.
 pub(crate) fn no_quorum(hostname: &Hostname, since_ms: u64) -> Problem {
     let what = format!("{hostname} has no quorum, so it cannot make changes or fail over");
     let advice =
@@ -81,8 +82,8 @@ pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
     view.list::<Node>().filter_map(problem).collect()
 }
 
-/// Whether an operator has drained the node, and may therefore power it off. A stateful replica that stayed on it still
-/// counts as missing.
+/// Whether an operator has drained the node, so that it is expected to go down. False if the node still has a replica
+/// that would count as missing, such as a stateful one.
 fn is_drained(view: &View, node: &Node) -> bool {
     let is_missed = |replica: &ReplicaDesired| replica.index.number().is_some() && !replica.is_run();
     view.get::<NodeOperation>(&node.id.to_string()).is_some() && !view.on_node::<ReplicaDesired>(node.id).any(is_missed)

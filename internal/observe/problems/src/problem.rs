@@ -25,7 +25,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A node cannot reach a quorum. Only that node knows this.
+    /// A node cannot reach a quorum. Only that node can detect this.
     NoQuorum = "no_majority",
     /// A node is down.
     NodeDown = "node_down",

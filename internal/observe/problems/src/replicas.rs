@@ -169,8 +169,8 @@ impl<'a> Service<'a> {
         ErrorCode::parse(details.get("reason")?)
     }
 
-    /// Links a problem to its root cause. A rollout evaluates the failures of its new containers itself, and ends in
-    /// success, an abort or a pause.
+    /// Links a problem to its root cause. During a rollout, the problem is marked as expected, because the rollout
+    /// handles failures of its new containers itself, by aborting or pausing.
     fn explained(&self, mut problem: Problem, killed: Option<&Problem>) -> Problem {
         let rollout = self.view.get::<Rollout>(&self.subject).filter(|rollout| rollout.worked_before);
         if rollout.is_some_and(|rollout| rollout.state == RolloutState::Paused && rollout.has_failure()) {
@@ -252,7 +252,8 @@ impl<'a> Service<'a> {
         let is_held =
             idle.is_empty() && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
         let is_node_restarting = of_cause.is_none() && idle.iter().any(|replica| replica.is_node_unresponsive);
-        // A drain leaves a service one replica short if it must run on that node, or needs one node per replica.
+        // A drain leaves a service one replica short if the service is tied to the drained node, or needs one node per
+        // replica.
         let is_short_by_drain =
             idle.is_empty() && working > 0 && self.view.count::<NodeOperation>() >= self.wanted - working;
 

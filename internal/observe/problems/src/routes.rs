@@ -8,10 +8,11 @@ use crate::Facts;
 use crate::node_health::{MINUTES, is_failing};
 use crate::problem::{Kind, Problem, cause_among};
 
-/// A burst of errors, as from a node failure or a stop-first rollout, spans at most two minutes.
+/// The number of minutes with errors at which a route is reported. A transient burst, as from a node failure or a
+/// stop-first rollout, spans at most two minutes.
 const MIN_FAILING_MINUTES: usize = 3;
 
-/// `known` contains the possible root causes.
+/// Returns the route problems. `candidates` contains the possible root causes.
 pub(crate) fn find(view: &View, facts: &Facts, known: &[Problem]) -> Vec<Problem> {
     view.list::<Route>().filter_map(|route| of_route(view, facts, route, known)).collect()
 }

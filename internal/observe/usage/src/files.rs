@@ -118,7 +118,8 @@ impl Files {
     }
 }
 
-/// A file with a corrupt header is skipped until its subject gets another sample.
+/// Returns the subjects in the directory, each with its file's modification time. A file with a corrupt header is
+/// skipped until its subject gets another sample.
 fn list(dir: &Path) -> io::Result<BTreeMap<Subject, u64>> {
     let Some(entries) = if_present(fs::read_dir(dir))? else { return Ok(BTreeMap::new()) };
     let describe = |path: PathBuf| {

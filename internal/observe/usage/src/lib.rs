@@ -1,8 +1,8 @@
 //! Keeps a month of resource usage history for nodes, services, volumes and routes (docs/adr/0031).
 //!
-//! Each node takes a *sample* of its own usage every 10 s. For each *subject*, it keeps a file with three fixed-size
-//! *ring buffers*, whose rows aggregate the samples of 10 s, 1 minute and 15 minutes. A query goes to all nodes, and
-//! their *time series* are summed.
+//! Each node takes a *sample* of its own usage every 10 s. For each *subject* (the node, or a service, volume or
+//! route), it keeps a file with three fixed-size ring buffers, whose rows aggregate the samples of 10 s, 1 minute and
+//! 15 minutes. A query goes to all nodes, and their time series are summed.
 //!
 //! Invariants:
 //! - Nothing goes through Raft, and a file never grows beyond its ring buffers.
@@ -96,7 +96,8 @@ impl History {
 }
 
 impl State {
-    /// Samples that cannot be written are dropped, because some ring buffers may already contain them.
+    /// Writes the buffered samples. A failed write is not retried, because some ring buffers may already contain the
+    /// samples.
     fn write(&mut self) {
         if let Err(error) = self.files.write(&std::mem::take(&mut self.unwritten)) {
             tracing::warn!(%error, "cannot write the last few minutes of usage history");
@@ -104,7 +105,7 @@ impl State {
     }
 }
 
-/// A response must fit in one message.
+/// Rejects a response that would not fit in one message.
 fn check_size(curves: usize, points: u32) -> Result<(), UserError> {
     const MAX_TOTAL_POINTS: usize = 500_000;
     if curves.saturating_mul(points as usize) <= MAX_TOTAL_POINTS {

@@ -43,7 +43,8 @@ impl VolumeSchedule {
     pub fn poll<'a>(&mut self, copies: impl IntoIterator<Item = &'a VolumeCopy>, now: Instant) -> bool {
         let present: BTreeSet<String> =
             copies.into_iter().filter(|copy| is_measured(copy)).map(|copy| copy.volume.clone()).collect();
-        // A volume counts as written before its container starts, which is too early to measure its first size.
+        // Wait for a second poll: a volume counts as written before its container starts, which is too early to measure
+        // its first size.
         let seen_twice: BTreeSet<String> = present.intersection(&self.seen).cloned().collect();
         self.seen = present;
 

@@ -87,7 +87,7 @@ fn subject_series<'a>(
     })
 }
 
-/// Returns the divisor of a mean.
+/// Returns the number of samples that a sum is divided by to get the mean.
 fn sample_divisor(kind: Kind, own: u32, node_total: u32) -> u32 {
     match kind {
         Kind::Node | Kind::Volume => own,

@@ -13,10 +13,10 @@ use crate::processes::Processes;
 const BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
 /// After an idle period, this much time's worth of output may pass in one burst.
 const BURST_WINDOW: Duration = Duration::from_secs(16);
-/// Each line costs Docker and the daemon as much as this many bytes.
+/// The rate limit counts each line as this many extra bytes, for its overhead in Docker and the daemon.
 const LINE_COST_BYTES: usize = 64;
 
-/// Does nothing for an empty command.
+/// Starts the main process. Does nothing for an empty command.
 pub(crate) fn start(processes: &Processes, command: &[String]) -> io::Result<()> {
     if command.is_empty() {
         return Ok(());

@@ -12,8 +12,8 @@ use crate::messages::{Failure, Selector, Start, Stream};
 use crate::processes::{Process, Processes};
 use crate::{system, wire};
 
-/// A background child keeps the output open. The command then counts as finished after this idle time, or after this
-/// many more reads, which drain more than a pipe or a terminal can buffer.
+/// If a background child keeps the output open after the command exits, draining stops after this idle time or this
+/// many reads. The reads cover more than a pipe or a terminal can buffer.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 const MAX_DRAIN_READS: usize = 64;
 

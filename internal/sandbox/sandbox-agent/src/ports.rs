@@ -9,8 +9,8 @@ use std::thread::{self, Builder};
 use crate::messages::{Failure, Reply};
 use crate::wire;
 
-/// Anyone can open a URL, so this limit reserves connections for the owner and processes for the sandbox. Each
-/// connection uses two threads.
+/// Anyone can open a sandbox URL, so this limit keeps such clients from using up the owner's connections and the
+/// sandbox's process limit. Each connection uses two threads.
 const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Default)]

@@ -112,7 +112,7 @@ impl Processes {
         system::isolate(&mut command, start.terminal.is_some());
         let pid = match command.spawn() {
             Ok(child) => child.id(),
-            // `Missing` would mean that the process that the caller selected does not exist.
+            // Not `Missing`, which callers take to mean that a selected process does not exist.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(Failure::Invalid(format!("executable {program} not found in the image")));
             }
@@ -135,7 +135,8 @@ impl Processes {
         locked(&self.table).find(selector)
     }
 
-    /// After SIGKILL, waits for the process to exit, so that the caller's next request does not find it.
+    /// Signals a process group. After SIGKILL, waits for the process to exit, so that the caller's next request does
+    /// not find it.
     pub(crate) fn signal(&self, selector: &Selector, signal: i32) -> Result<(), Failure> {
         let table = locked(&self.table);
         let process = table.find(selector)?;
@@ -172,7 +173,7 @@ impl Process {
     pub(crate) fn attach(&self, connection: &Arc<TcpStream>) -> Result<(), Failure> {
         let mut followers = locked(&self.followers);
         let followers = followers.as_mut().ok_or_else(|| Failure::Missing("the command has exited".to_owned()))?;
-        // The daemon sends nothing more on such a connection, so a readable one has been closed.
+        // Drop closed connections. The daemon sends nothing after attaching, so a readable connection has been closed.
         followers.retain(|follower| system::readable([Some(follower.as_fd())], Some(Duration::ZERO)) == [false]);
         if followers.len() >= MAX_FOLLOWERS {
             return Err(Failure::Busy(format!("{MAX_FOLLOWERS} clients are already attached to this command")));
@@ -182,8 +183,8 @@ impl Process {
         Ok(())
     }
 
-    /// Blocks on a follower that is not reading, which applies backpressure to the process. Without followers, the
-    /// output is discarded.
+    /// Sends output to the attached connections, or discards it if there are none. Blocks on a connection that is not
+    /// reading, which applies backpressure to the process.
     pub(crate) fn publish(&self, stream: Stream, bytes: &[u8]) {
         let followers = locked(&self.followers).clone().unwrap_or_default();
         for follower in followers {

@@ -105,7 +105,8 @@ impl Agent {
                 uploads::write(&path, &metadata, connection)?;
                 files.entry(&path).map(Reply::Entry)
             }
-            // The rest of a file whose failure was already reported. The daemon reads that reply when it next checks.
+            // Discard the rest of an upload that has already failed. The daemon reads the failure reply when it next
+            // checks.
             Request::Data(_) | Request::End => return Ok(io::copy(&mut &**connection, &mut io::sink()).map(|_| None)?),
             Request::Watch(watch) => watches.start(&watch).map(Reply::Watching),
             Request::Changes(watch, wait_ms) => {

@@ -134,7 +134,7 @@ pub(crate) fn readable<const N: usize>(
     entries.map(|entry| entry.found != 0)
 }
 
-/// Opens a pseudoterminal, and returns the agent's side and the process's side.
+/// Opens a pseudoterminal, and returns its master (for the agent) and its slave (for the process).
 pub(crate) fn open_terminal(size: TerminalSize) -> io::Result<(File, File)> {
     let open = |path: &str| File::options().read(true).write(true).custom_flags(O_NOCTTY).open(path);
     let own = open("/dev/ptmx")?;

@@ -123,7 +123,7 @@ fn missing(number: u32) -> Failure {
 }
 
 impl Watcher {
-    /// Watches a directory. Any content that a new directory gained before this call is reported as created.
+    /// Watches a directory. If it is new, its existing contents are reported as created.
     fn add(&self, state: &mut State, directory: &Path, is_new: bool) -> io::Result<()> {
         let mask = CHANGES.iter().fold(IN_ONLYDIR, |mask, (bits, _)| mask | bits);
         state.directories.insert(system::add_watch(&self.inotify, directory, mask)?, directory.to_owned());

@@ -33,7 +33,7 @@ pub(crate) async fn handle(sandbox: &SandboxHandle, name: &str, mut call: Call) 
     let Fields { path, source, destination, depth, recursive, include_entry, watcher_id, .. } = call.message().await?;
     let watch =
         |path, is_tied| Request::Watch(Watch { path, is_recursive: recursive, has_entries: include_entry, is_tied });
-    // No watch has the ID 0.
+    // An invalid ID becomes 0, which no watch has.
     let number = watcher_id.parse().unwrap_or(0);
     let request = match name {
         "Stat" => Request::Stat(path),

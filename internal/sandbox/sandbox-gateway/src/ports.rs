@@ -80,14 +80,16 @@ async fn proxy(
             tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(upstream)).await.ok()
         });
     } else {
-        // These describe the upstream connection, and would close the connection from the ingress.
+        // Reset the `Connection` header and the HTTP version. They describe the upstream connection, and would close
+        // the connection from the ingress.
         response.headers_mut().remove(header::CONNECTION);
         *response.version_mut() = http::Version::HTTP_11;
     }
     Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
 }
 
-/// Over HTTPS, the `__Host-` prefix prevents pages of other sandboxes from setting the cookie.
+/// Returns the token cookie's name. Over HTTPS, the `__Host-` prefix prevents pages of other sandboxes from setting the
+/// cookie.
 fn cookie_name(headers: &HeaderMap) -> &'static str {
     if text(headers, "x-forwarded-proto") == Some("https") { "__Host-jaco_sandbox" } else { "jaco_sandbox" }
 }

@@ -138,7 +138,8 @@ async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool
     upload.finish().await
 }
 
-/// With a `path`, the form may contain only that file, because a signature covers no other.
+/// Stores the files of a multipart form. With a `path`, the form may contain only one file, because a URL signature
+/// covers only that path.
 async fn upload_form(
     sandbox: &SandboxHandle,
     path: Option<String>,

@@ -1,7 +1,7 @@
-//! Limits an owner's concurrent container starts to the owner's number of free slots.
+//! Limits an owner's concurrent container starts to the number of sandboxes that the owner may still create.
 //!
-//! The record is what enforces the limit. Without this module, twenty calls would start twenty containers, of which
-//! only three get a record.
+//! Writing the record enforces the per-owner limit, but only after the container has started. Without this module,
+//! twenty calls would start twenty containers even if only three may get a record.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ pub(crate) struct Admission(watch::Sender<BTreeMap<String, usize>>);
 pub(crate) struct AdmissionPermit(Admission, String);
 
 impl Admission {
-    /// Waits while the starts in progress could exhaust `capacity`, because one of them may still fail.
+    /// Admits a start. If the starts in progress would use up `capacity`, waits instead of failing, because one of them
+    /// may still fail.
     pub(crate) async fn acquire(
         &self,
         prefix: String,

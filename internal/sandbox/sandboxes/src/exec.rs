@@ -210,8 +210,8 @@ impl Exec {
     }
 }
 
-/// The kernel gives no reason for a kill, and this is the usual one. The message must fit in 80 columns, because it is
-/// sent as the command's standard error, which clients never wrap.
+/// Returns the message for a killed command. The kernel gives no reason, but running out of memory is the usual one.
+/// The message must fit in 80 columns, because it is sent as the command's standard error, which clients never wrap.
 fn reason_for_kill(memory_bytes: u64) -> String {
     format!("The command was killed; processes and files may have filled {} MiB of memory.", memory_bytes >> 20)
 }

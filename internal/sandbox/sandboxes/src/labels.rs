@@ -52,7 +52,7 @@ impl InspectedContainer<'_> {
     /// Returns the container as a sandbox of this cluster, or `None` for any other container, which the manager must
     /// not remove.
     pub fn sandbox_of(&self, cluster_id: &str) -> Option<SandboxInfo> {
-        // A replica's image can forge any label except this one.
+        // A replica's image can forge the sandbox labels, but cannot remove the replica ID label.
         let is_replica = !self.label(label::REPLICA_ID).is_empty();
         if is_replica || self.label(label::CLUSTER_ID) != cluster_id {
             return None;

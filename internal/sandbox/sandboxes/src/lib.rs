@@ -1,19 +1,21 @@
 //! Provides sandboxes: short-lived containers that belong to an owner.
 //!
-//! A sandbox consists of a container and one record, with this lifecycle:
+//! A sandbox consists of a container and one record in the cluster state, with this lifecycle:
 //!
-//! 1. The node that receives the request chooses a node, which *offers* a container, either from its pool or newly
+//! 1. The node that receives the request chooses a node, which *offers* a container, either from its warm pool or newly
 //!    started. The container gets its random ID when it is created, and that ID has not been revealed to anyone.
-//! 2. The requesting node writes the record. Its key is one of the owner's few slots, so the per-owner limit needs no
-//!    lock.
+//! 2. The requesting node writes the record. Its key contains a *slot*, a number below the per-owner limit, so
+//!    enforcing that limit needs no lock.
 //! 3. The sandbox's node removes the container when the record is stopped, deleted or expired. It also removes an
-//!    offered container that never gets a record. It relies on its own view and clock, and needs no leader.
-//! 4. The leader deletes the record after its deadline.
+//!    offered container that never gets a record. It relies on its local view of the cluster state and its own clock,
+//!    and needs no leader.
+//! 4. The leader deletes the record after it expires.
 //!
 //! Invariants:
 //! - An offered container never returns to the pool. The pool is tracked only in memory, so it is rebuilt after a
 //!   restart.
-//! - The owner's environment variables reach only the agent, and the tokens never do.
+//! - The owner's environment variables are sent only to the agent, which is PID 1 in the container. The tokens are
+//!   never sent to it.
 //! - Everything that the agent sends is size-limited before it is buffered, and is only ever treated as data for the
 //!   caller.
 //! - Nothing is written to the audit log, which sandboxes would quickly fill.
@@ -88,7 +90,7 @@ pub struct Sandboxes {
     parts: Arc<Parts>,
     manager: Arc<manager::ContainerManager>,
     admission: admission::Admission,
-    /// Anyone can request an unknown ID, so only one such request at a time queries the leader.
+    /// Allows one leader query at a time for unknown sandbox IDs, which anyone can request.
     catch_ups: Arc<Semaphore>,
 }
 

@@ -32,7 +32,8 @@ pub struct SandboxInfo {
     pub id: SandboxId,
     /// The Docker container ID.
     pub container: String,
-    /// The agent's first message. Unlike the ID, it cannot be known to the owner of another sandbox.
+    /// The agent's first message, which identifies the container. Unlike the ID, it is never revealed to the owner of
+    /// another sandbox.
     pub greeting: String,
     /// The UID.
     pub user: u32,

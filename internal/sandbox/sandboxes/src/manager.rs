@@ -95,7 +95,8 @@ impl ContainerManager {
     /// Verifies that a container of this template can start here, and returns its ID. Uses a pooled container as proof,
     /// or starts and removes a new one.
     pub(crate) async fn check(self: &Arc<Self>, template: Template) -> Result<SandboxId, UserError> {
-        // A caller that disconnected during a long pull retries, and must not pile up starts.
+        // Run one check per template at a time, so that a caller that retries during a long image pull does not pile up
+        // starts.
         let permit = self.checks.acquire(template.key(), || Ok(1)).await?;
         if let Some(warm) = self.inventory().tracked.values().find(|tracked| tracked.is_warm_for(&template)) {
             return Ok(warm.info.id.clone());
@@ -191,8 +192,8 @@ impl ContainerManager {
     pub(crate) async fn connect(&self, id: &SandboxId, index: u64) -> Result<Agent, UserError> {
         drop(timeout(AGENT_TIMEOUT, self.parts.store.reached(index)).await);
         let (info, connections) = {
-            // Take the view under the lock, so that no reconciliation pass evaluates a recorded container against an
-            // older view.
+            // Take the view under the lock. Otherwise a reconciliation pass could check a container that is marked as
+            // recorded against an older view that lacks its record.
             let mut inventory = self.inventory();
             let view = self.parts.store.view();
             let now_ms = self.parts.clock.now_ms();

@@ -1,4 +1,4 @@
-//! Finds a node that can offer a container, and makes this node's offers.
+//! Finds a node that can offer (reserve) a container for a new sandbox, and serves such requests on this node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

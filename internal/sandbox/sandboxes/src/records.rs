@@ -179,7 +179,8 @@ pub(crate) fn extended(
     let settings = settings_of(view, sandbox).unwrap_or_default();
     let wanted_ms = now_ms.saturating_add(request.ttl_ms);
     let expires_at_ms = if request.never_shortens {
-        // Such a caller only wants to connect, which must work until the sandbox expires.
+        // A `never_shortens` caller only wants to connect, which must work until the sandbox expires, so clamp the TTL
+        // instead of rejecting it.
         wanted_ms.min(sandbox.created_at_ms.saturating_add(settings.max_ttl_ms)).max(sandbox.expires_at_ms)
     } else {
         check_ttl(request.ttl_ms, wanted_ms.saturating_sub(sandbox.created_at_ms), &settings)?;

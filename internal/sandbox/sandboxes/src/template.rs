@@ -106,8 +106,8 @@ impl Template {
         is_ready && is_schedulable && fits && !self.is_stopped(view)
     }
 
-    /// Returns the nodes to try, in order: healthy nodes first, then those with the fewest sandboxes, with `own`
-    /// winning ties.
+    /// Returns the nodes to try, in order: healthy nodes first, then those with the fewest sandboxes. The local node
+    /// wins ties.
     pub(crate) fn nodes<'a>(&self, view: &'a View, own: NodeId) -> Vec<&'a Node> {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| self.may_start_on(view, node)));
         nodes.sort_by_cached_key(|node| {

@@ -1,7 +1,7 @@
-//! Rejects an apply that needs a feature which the daemon does not have.
+//! Rejects an apply that needs a feature which the daemon does not support.
 //!
-//! An older daemon ignores the request fields that it does not know, and would report success. Its response to a dry run shows which
-//! fields it knows.
+//! An older daemon ignores unknown request fields and would report success. Its response to a dry run shows which
+//! fields it supports.
 
 use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData};
 use jaco_types::{ErrorCode, UserError};
@@ -11,7 +11,7 @@ pub(super) fn needs_check(request: &ApplyRequest) -> bool {
     missing_feature(request, &ApplyResponse::default()).is_some()
 }
 
-/// Passes on the result of a dry run, unless it shows that the daemon is too old for `request`.
+/// Returns the result of a dry run unchanged, unless it shows that the daemon is too old for `request`.
 pub(super) fn check(
     request: &ApplyRequest,
     dry_run: Result<ApplyResponse, UserError>,
@@ -33,14 +33,15 @@ pub(super) fn check(
 const BUILD: &str = "`build`";
 
 fn missing_feature(request: &ApplyRequest, response: &ApplyResponse) -> Option<&'static str> {
-    // It would create a regular deployment, with the original's secrets and named volumes.
+    // An older daemon would create a regular deployment, with the original's secrets and named volumes.
     if request.is_preview && response.preview.is_none() {
         return Some("--preview");
     }
     if !request.builds.is_empty() && !response.knows_builds {
         return Some(BUILD);
     }
-    // A daemon before 0.0.3 would start on empty volumes, let a second deployment write to the data of the first, or pull nothing.
+    // A daemon before 0.0.3 would start on empty volumes, let a second deployment of the project (`-p`) write to the
+    // first one's data, or ignore `--pull`.
     let needs_0_0_3 = request.compose_data() == ComposeData::Copy || request.is_second || request.pull;
     (needs_0_0_3 && !request.dry_run && !response.knows_compose_data).then_some("--copy-compose-data, --pull or -p")
 }

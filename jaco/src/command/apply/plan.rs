@@ -1,4 +1,4 @@
-//! Plans an apply: finds out what the client must build, upload and copy before the daemon can commit it.
+//! Plans an apply: determines what the client must build, upload and copy before the daemon can commit the revision.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::older_daemons;
 use crate::files::upload::Upload;
 use crate::invocation::Invocation;
 
-/// The daemon may wait for registries and for an unresponsive node in turn.
+/// Default timeout for the dry run. The daemon may wait for registries and then for an unresponsive node.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The work that precedes an apply, in the order in which it is done.
@@ -22,8 +22,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Sends one dry run, so that nothing is built, uploaded or copied for files that the cluster rejects. An apply that needs no
-    /// preparation skips it.
+    /// Sends one dry run, so that nothing is built, uploaded or copied for files that the cluster rejects. Skips the
+    /// dry run if the apply needs no preparation.
     pub(super) async fn request(
         client: &Client,
         request: &ApplyRequest,

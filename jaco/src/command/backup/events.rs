@@ -25,8 +25,8 @@ struct ProgressLine {
 }
 
 impl ProgressLine {
-    /// Returns whether to show a report. Several nodes report concurrently, so the line stays with one until another
-    /// starts a new activity.
+    /// Returns whether to show a report. Several nodes report concurrently, so the line keeps showing one subject until
+    /// another subject starts a new activity.
     fn should_show(&mut self, Progress { subject, doing, bytes }: &Progress) -> bool {
         let is_new = self.activities.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
         let amount = size_text(*bytes);
@@ -41,8 +41,8 @@ impl ProgressLine {
     }
 }
 
-/// Reads events until the operation is done. Events other than progress and completion go to `other`, which may print
-/// them.
+/// Reads events until the operation is done. Passes events other than progress and completion to `on_event`, which may
+/// print them.
 pub async fn follow(
     mut events: Events<BackupEvent>,
     name: &str,

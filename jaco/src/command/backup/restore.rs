@@ -74,7 +74,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     }
     if !arguments.yes {
         let plan = call(&client, request.clone(), invocation).await?;
-        // A plan without volumes changes nothing, and the next call reports why.
+        // A plan without volumes changes nothing, so it needs no confirmation. The next request reports why it is
+        // empty.
         if !plan.volumes.is_empty() || !request.second.is_empty() {
             show(&plan);
             confirm("Restore?").await?;
@@ -88,8 +89,8 @@ fn show(plan: &RestorePlan) {
     write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
 }
 
-/// Sends a restore request and returns the plan and its result. A real restore prints its plan first, unless the user
-/// already confirmed it.
+/// Sends a restore request and returns the plan and its result. Except in a dry run, prints the plan first if the user
+/// has not already confirmed it.
 pub async fn call(
     client: &Client,
     request: RestoreBackupRequest,

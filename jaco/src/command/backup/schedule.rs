@@ -23,7 +23,7 @@ use crate::{private_file, subprocess};
 const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 const TIMER: &str = "jaco-backup.timer";
 const SERVICE: &str = "jaco-backup.service";
-/// The unit file line which records that the directory was set up with a [`set::LOCK`] file. systemd ignores `X-` keys.
+/// A unit file line that records that the backup directory contains a [`set::LOCK`] file. systemd ignores `X-` keys.
 const MARKER_LINE: &str = "X-DirectoryIsMarked=yes";
 
 /// Arguments of `backup schedule`.
@@ -76,9 +76,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     invocation.printer().show(&describe().await)
 }
 
-/// Fails if the directory of this node's schedule no longer exists. Its disk may be unmounted, in which case the backup
-/// would fill the system disk and be lost with it. A mount point outlives its disk, so the check looks for the
-/// [`set::LOCK`] file.
+/// Fails if the scheduled backup directory no longer exists. Its disk may be unmounted, and the backup would then fill
+/// the system disk instead. The mount point still exists in that case, so the check looks for the [`set::LOCK`] file.
 pub(super) fn check_directory(directory: &Path) -> Result<(), UserError> {
     let is_scheduled =
         |schedule: &Schedule| std::path::absolute(directory).is_ok_and(|path| path == Path::new(&schedule.directory));

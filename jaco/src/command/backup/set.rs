@@ -35,7 +35,7 @@ const WORLD_WRITABLE: u32 = 0o002;
 /// The sticky bit: only an entry's owner can rename or remove it, as in `/tmp`.
 const STICKY: u32 = 0o1000;
 /// Timeout for all volumes, shorter than the systemd service's timeout. Each volume may use half of the remaining time,
-/// so that one that hangs does not block the others.
+/// so that a hung copy does not block the other volumes.
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(18 * 3600);
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const PARTIAL: &str = ".jaco-partial";
@@ -107,7 +107,7 @@ fn publish(partial: &Path, set: &Path, directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Rejects a path that another user could replace or write to, because root uses it every night.
+/// Rejects a path that another user could replace or write to, because scheduled backups use it as root.
 pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     let path = path.canonicalize().map_err(at_path(path)).map_err(local_error)?;
     for part in path.ancestors() {
@@ -178,7 +178,7 @@ async fn add_volumes(
     let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes on {node}: {reason}")));
     index.left_out.clone_from(&listed.unlisted);
-    // A set that lacks a volume must not displace the last set that contains it.
+    // Marks the set as incomplete, so that it does not rotate out the last set that contains the volume.
     let gone = listed
         .missing
         .iter()
@@ -208,8 +208,8 @@ async fn add_volumes(
     Ok(())
 }
 
-/// Fails if the node's data is outdated. Backing it up would displace the sets with newer data, which the operator has
-/// yet to restore.
+/// Fails if the node's data is outdated. New sets with that data would rotate out the sets with newer data, which the
+/// operator has yet to restore.
 async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) -> Result<(), UserError> {
     let nodes = client.cluster_status(ClusterStatusRequest {}, deadline).await?.nodes;
     let Some(node) = nodes.iter().find(|node| node.hostname == volume.host) else { return Ok(()) };
@@ -219,7 +219,8 @@ async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) 
     }
 }
 
-/// Groups the volumes in use by how they are copied: per deployment and node with a freeze, otherwise one at a time.
+/// Groups the volumes in use that are copied together: by deployment and node with `--freeze`, otherwise one volume per
+/// group.
 fn groups(volumes: &[Volume], freezes: bool) -> Vec<Vec<&Volume>> {
     let used = volumes.iter().filter(|volume| !volume.services.is_empty());
     if !freezes {

@@ -1,5 +1,5 @@
-//! Implements `backup verify`, which has `jacod` restore a backup's cluster state into a temporary directory, and then
-//! reads all its images and volumes.
+//! Implements `backup verify`, which runs `jacod` to restore a backup's cluster state into a temporary directory, and
+//! then reads all of the backup's images and volumes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

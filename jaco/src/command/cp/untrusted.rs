@@ -21,8 +21,8 @@ pub(super) fn unpack(archive: &mut dyn Read, dir: &Path, copy: &Path) -> io::Res
     check_links(&dir.canonicalize()?.join(copy.file_name().unwrap_or_default()))
 }
 
-/// Rejects symlinks that point outside the copy. Otherwise, a reader of the copy could be led to a local file that the
-/// sandbox chose.
+/// Rejects symlinks that point outside the copy. Otherwise, the sandbox could redirect whoever reads the copy to any
+/// local file.
 fn check_links(copy: &Path) -> io::Result<()> {
     let mut paths = vec![copy.to_owned()];
     while let Some(path) = paths.pop() {

@@ -30,7 +30,8 @@ fn cannot_search() -> Failure {
 /// Requests log lines and tracks which ones were printed.
 pub(super) struct Lines {
     pub(super) request: LogsRequest,
-    /// Whether this is a search. Lines from a daemon that does not support searching must then not be printed.
+    /// Whether this is a search. A daemon that does not support searches sends unfiltered lines, which must not be
+    /// printed.
     pub(super) is_search: bool,
     pub(super) shows_time: bool,
     /// Whether the request's replica ID names a sandbox.
@@ -105,8 +106,8 @@ impl Lines {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         match read {
-            // Without a cursor, `--tail 0` repeats its original request, because a resumed one would also print lines
-            // from the last few seconds.
+            // Without a cursor, `--tail 0` repeats its original request, because a resumed request would also print
+            // lines from the last few seconds.
             Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.complete = self.opened,
             Ok(()) => {}
             Err(Failure::Errors(errors)) if errors.iter().all(is_transient) && self.opened.is_some() => {}

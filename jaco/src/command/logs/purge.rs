@@ -1,4 +1,4 @@
-//! Implements `logs purge`, which removes a text, or all lines, from the stored logs on all nodes.
+//! Implements `logs purge`, which removes a string, or all lines, from the stored logs on all nodes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         }
         let text = String::from_utf8_lossy(&text);
         texts.extend(text.lines().map(str::trim).map(str::to_owned));
-        // Short lines such as brackets and blank lines are not secret. The daemon rejects a text that contains nothing
-        // else.
+        // Short lines such as brackets and blank lines are not secret. If all lines are short, the daemon rejects the
+        // request.
         if texts.iter().any(|line| line.len() >= MIN_LINE_BYTES) {
             texts.retain(|line| line.len() >= MIN_LINE_BYTES);
         }

@@ -50,8 +50,8 @@ pub(super) async fn run(
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    // List before the drain. Afterward no service uses the node's volumes, so the listing would not show which ones
-    // were abandoned.
+    // List the volumes before the drain. Afterward no service uses the node's volumes, so a listing would not show
+    // which ones were abandoned.
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await;
     let before = if force || waits { list().await } else { Ok(Default::default()) };
     // A failed listing must not prevent an operator from draining a node.
@@ -74,7 +74,7 @@ pub(super) async fn run(
     } else {
         losses.iter().for_each(|text| invocation.warn(text));
     }
-    // A hanging node delays the listing, which must not count against the drain timeout.
+    // A hung node delays the listing, which must not count against the drain timeout.
     let deadline = invocation.deadline(if waits { WAIT_TIMEOUT } else { SHORT_TIMEOUT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;

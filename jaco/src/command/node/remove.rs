@@ -1,4 +1,4 @@
-//! Implements `node remove`, which removes a node from the cluster and warns about the data and keys that it held.
+//! Implements `node remove`, which removes a node from the cluster and warns about the data and keys stored on it.
 
 use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeListRequest, NodeRemoveRequest};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(
     }
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress))?;
-    // The removal succeeded even if the listing fails because this client was connected to the removed node.
+    // Ignore a failed listing: this client may have been connected to the removed node, and the removal has succeeded.
     if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await {
         warn_of_lost_data(&listed, &hostname, invocation);
     }

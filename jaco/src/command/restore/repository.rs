@@ -1,5 +1,5 @@
 //! Implements `restore --repository`, which restores the cluster state and images while the daemon is stopped, then
-//! starts the daemon and has it restore the volumes.
+//! starts the daemon and restores the volumes through it.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -67,8 +67,8 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     let mut plan_words = words(all, own.at, true);
     if !own.dry_run {
         plan_words.push("--check-data-dir".into());
-        // The lock shows whether a daemon is using the data directory. The daemon behind the socket may use a different
-        // one.
+        // The data directory's lock shows whether a daemon is using it. The daemon behind the socket may use a
+        // different directory.
         let will_stop_daemon = has_unit && unit_may_run().await;
         plan_words.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }

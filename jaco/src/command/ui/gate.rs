@@ -40,8 +40,8 @@ fn hash(secret: &str) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// Returns a page that redirects to `address`, which must be trusted. After an HTTP redirect from a cross-origin link,
-/// a browser would not send the cookie.
+/// Returns an HTML page that redirects to `address`, which must be trusted. An HTTP redirect would not work: after a
+/// cross-origin link, the browser would not send the `SameSite=Strict` cookie.
 pub(super) fn redirect_page(address: &str) -> String {
     format!(
         "<!doctype html><html lang=en><meta name=color-scheme content='light dark'><title>JACO</title>\

@@ -1,4 +1,4 @@
-//! Serves the browser on loopback, and proxies the requests that the gate allows to a node.
+//! Serves the browser on loopback, and proxies authorized requests to a node.
 
 use std::convert::Infallible;
 use std::io;
@@ -30,7 +30,7 @@ impl Relay {
         Relay { client, gate: watch::Sender::new(Gate::new()) }
     }
 
-    /// Subscribes to the gate, which changes whenever its link is used.
+    /// Subscribes to the [`Gate`], which issues a new login link whenever the current one is used.
     pub(super) fn links(&self) -> watch::Receiver<Gate> {
         self.gate.subscribe()
     }

@@ -21,14 +21,14 @@ pub struct Arguments {
     dry_run: bool,
 }
 
-/// Returns the volumes to prune. Named volumes, files and diverged copies are never pruned, and neither is a copy that
-/// may be needed to replace a replica's missing one.
+/// Returns the volumes to prune. Never includes named volumes, files, diverged copies, or a copy that could replace a
+/// replica's missing copy.
 fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
     let may_replace_missing = |volume: &Volume| {
         let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
         missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
-    // The valid copy may be on an unresponsive node, which may have lost it.
+    // The valid copy may be on an unresponsive node, and may no longer exist there.
     let is_unconfirmed = |volume: &Volume| {
         let is_valid_copy = |other: &Volume| {
             !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)

@@ -129,8 +129,8 @@ impl Restore<'_> {
         archive: Archive,
     ) -> Result<(), Failure> {
         self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
-        // A copy that was missing from a cluster node exists again now. In any other case, its replacement must be
-        // selected explicitly.
+        // Restoring a copy on the node where it was missing is enough. A replacement on any other node must be selected
+        // explicitly.
         let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
             let request = ChooseCopyRequest {
@@ -159,8 +159,8 @@ async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) 
     Ok(all.deployments.iter().any(|found| found.name == deployment))
 }
 
-/// Marks a newly created volume as the valid copy. Only this moves the services that just read it, and a replica that
-/// was scheduled elsewhere but has not started yet, to its node.
+/// Marks a newly created volume as the valid copy. Without this, services that only read the volume would not move to
+/// its node, nor would a replica that was scheduled elsewhere but has not started yet.
 async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let engine_name = volume.engine_name.clone();
     let take = volume.host.clone();
@@ -177,7 +177,7 @@ async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
         }
         Err(rejection) => rejection,
     };
-    // The scheduler may have assigned it to a replica first.
+    // The rejection is harmless if the scheduler has already assigned the volume to a replica.
     let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let is_created =
         |copy: &&Volume| copy.engine_name == volume.engine_name && copy.host.eq_ignore_ascii_case(&volume.host);

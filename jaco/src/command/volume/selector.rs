@@ -153,7 +153,7 @@ impl VolumeSelector {
             Ok(only) => return Ok(only.clone()),
             Err(error) => error,
         };
-        // Copies of an anonymous volume can share a node. In that case, the user cannot mean the one in use.
+        // Several copies of an anonymous volume can be on one node. In that case, the user must mean the unused copy.
         let unused = Vec::from_iter(all.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
         if self.node.is_some()
             && let Ok(only) = self.find(&unused)

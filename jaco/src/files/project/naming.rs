@@ -10,8 +10,8 @@ use super::path_text::{directory_of, invalid_path};
 use super::source::Source;
 
 /// Returns the name that Docker Compose would give the project. Errors in the files are reported later, when they are
-/// read again. If there are errors, returns no name, or in the earlier parsing mode the directory name, under which a
-/// deployment may already exist.
+/// read again. For invalid files, returns `None`, except in the earlier parsing mode: there it returns the directory
+/// name, because a deployment with that name may exist.
 pub(super) fn name_in_files(
     files: &Source,
     request: &ProjectRequest,
@@ -27,7 +27,8 @@ pub(super) fn name_in_files(
         });
     };
     if request.reading == ParsingMode::Compose {
-        // If set with `-e`, the variable only locates the Compose data, because the next apply would not have it.
+        // A value passed with `-e` only locates the Compose data. It does not name the deployment, because the next
+        // apply may omit it.
         let persistent = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
         if let Some(name) =
             persistent.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())

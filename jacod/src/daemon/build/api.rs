@@ -32,7 +32,7 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
         backups: cluster.map(|cluster| cluster.backups.clone()),
         alerts: cluster.map(|cluster| cluster.alerts.clone()),
         sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
-        // The runtime always has these two, but the API exposes them only in a cluster.
+        // The blob and image stores always exist, but the API exposes them only in a cluster.
         blobs: cluster.is_some().then(|| Arc::clone(&data.blobs)),
         images: cluster.is_some().then(|| Arc::clone(&data.images)),
         limits: Limits::default(),

@@ -17,8 +17,8 @@ use crate::node_record::own_record;
 use crate::other_nodes::OtherDaemons;
 use crate::trust::Trust;
 
-/// The credentials that a node has as a cluster member, loaded before any component is built. The cluster components
-/// take them over.
+/// The credentials of a cluster member. They are loaded before any component is built, and later moved into
+/// `ClusterParts`.
 pub(super) struct Membership {
     pub(super) trust: Trust,
     /// Connects to other nodes.
@@ -71,7 +71,8 @@ pub(super) async fn open(
 
 /// Makes calls to other nodes fail unless the node presents the key in its record.
 fn expect_keys(dialer: &NodeClient, store: &Arc<dyn Store>) {
-    // Use a weak reference: the store owns `dialer`, so a strong one would keep the store alive after the cycle ends.
+    // Use a weak reference: the store owns the node client, so a strong one would keep the store alive after the cycle
+    // ends.
     let store = Arc::downgrade(store);
     dialer.expect_keys(move |node| {
         let view = store.upgrade()?.view();

@@ -1,4 +1,5 @@
-//! Starts the ingress, on the sockets retained by the previous cycle or by systemd.
+//! Starts the ingress, on the sockets retained by systemd or by the previous cycle (the previous run of the daemon's
+//! components).
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -68,7 +69,7 @@ fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Resul
     })
 }
 
-/// Adds the configuration key that the operator needs to check to an error.
+/// Annotates an error with the configuration key that the operator needs to check.
 fn with_setting(error: StartError, config: &Config) -> anyhow::Error {
     let setting = match &error {
         StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),

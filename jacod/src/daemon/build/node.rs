@@ -19,7 +19,7 @@ use crate::traffic::ClusterTraffic;
 use crate::volumes::LocalDisk;
 use crate::{builds, files, images, network, runtime, stored_logs};
 
-/// The components on which monitoring and the cluster components are built.
+/// Per-node components, which monitoring and the cluster layer depend on.
 pub(super) struct NodeParts {
     pub(super) base: Base,
     pub(super) frontend: Frontend,

@@ -17,7 +17,7 @@ use crate::sessions::{NodeReporter, SessionReceiver};
 use crate::startup_check;
 use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 
-/// The interval at which the watchdog is told that consensus is still responding.
+/// The interval at which consensus is pinged and a heartbeat is sent to the watchdog.
 const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which unused connections to other nodes are closed.
 const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,8 +50,8 @@ fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
     );
 }
 
-/// Monitors the store. An I/O error in the log or a snapshot stops the daemon, because it could not persist what it
-/// acknowledges.
+/// Monitors the store. An I/O error in the log or a snapshot stops the daemon, which could otherwise acknowledge writes
+/// without persisting them.
 fn spawn_store_watch(base: &Base) {
     let (replicated_store, config) = (base.replicated_store.clone(), base.config.clone());
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {

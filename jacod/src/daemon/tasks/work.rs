@@ -133,8 +133,8 @@ fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
     });
 }
 
-/// Advances a rotation of the cluster CA while this node is the leader. It has its own control loop, so that it
-/// continues when the data key cannot be rotated.
+/// Advances a rotation of the cluster CA while this node is the leader. It has its own control loop, so that a blocked
+/// data key rotation does not block it.
 fn spawn_ca_rotation(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
     let (enrolment, sessions) = (cluster.enrolment.clone(), control_plane.sessions.clone());
     base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, CA_ROTATION_INTERVAL), Wake::new(), move |_context| {

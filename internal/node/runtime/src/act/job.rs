@@ -35,7 +35,7 @@ pub(crate) struct Job {
 pub(crate) struct Target {
     pub(crate) desired: ReplicaDesired,
     pub(crate) raft_index: u64,
-    /// The slot epoch of an exclusive replica.
+    /// The epoch (fencing token) of an exclusive replica.
     pub(crate) epoch: Option<u64>,
     pub(crate) spec: Arc<DeploymentSpec>,
     /// IDs of the containers whose namespaces or volumes the replica shares, by service.
@@ -57,7 +57,7 @@ impl Target {
     }
 
     /// Returns the spec with its placeholders expanded. For `jaco run`, also applies the command and removes the
-    /// settings that only one container can have.
+    /// settings that would conflict with the service's own containers.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
         if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
             let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));

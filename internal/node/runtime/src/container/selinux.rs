@@ -5,7 +5,7 @@
 
 use crate::engine::{FileSystems, MountSource, NewMount};
 
-/// Converts the bind mounts of `own` sources to the short syntax with `z`, the shared label, because replicas share
+/// Converts the bind mounts of `managed_files` to the short syntax with `z`, the shared label, because replicas share
 /// files. Other host paths are not relabeled, since that could lock out the host's own processes.
 pub(crate) fn label(file_systems: &mut FileSystems, own: &[String]) {
     let short_form = |mount: &NewMount| {

@@ -103,9 +103,9 @@ pub struct Container {
 pub struct ContainerFiles {
     /// The daemon-managed directories that the container mounts. They are excluded from [`Container::sources`].
     pub directories: BTreeSet<std::path::PathBuf>,
-    /// The subset that holds the container's private copy of a project file.
+    /// The subset of `directories` that contains the container's private copies of project files.
     pub copies: BTreeSet<std::path::PathBuf>,
-    /// The names under which such copies are recorded as data.
+    /// The names under which those private copies are recorded as data in the cluster state.
     pub copy_names: BTreeSet<String>,
     /// Whether the container has modified its copy of a project file, which turns the copy into data.
     pub has_changed_copy: bool,

@@ -45,7 +45,7 @@ pub struct DockerEngine {
     settings_cache: incomplete_images::SettingsCache,
     /// Docker's data directories, and the resource limits that it does not enforce.
     info: tokio::sync::OnceCell<jaco_types::EngineInfo>,
-    /// Reset by each negotiation, because a Docker restart may change it.
+    /// Cached until the next version negotiation, because a Docker restart may enable or disable SELinux.
     has_selinux: RwLock<Option<bool>>,
 }
 

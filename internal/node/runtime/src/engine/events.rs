@@ -26,7 +26,7 @@ pub struct SentSignal {
     pub at_ms: u64,
 }
 
-/// What the engine still knows about the time before the runtime connected.
+/// The engine's history from before the runtime connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineHistory {
     /// When the engine started, in milliseconds since the Unix epoch, if known.

@@ -85,7 +85,7 @@ pub struct State {
     pub calls: Vec<String>,
     /// Exit codes of the commands that were run in containers, by id.
     pub execs: BTreeMap<String, i64>,
-    /// Whether commands never get a process.
+    /// Whether commands hang before their process starts.
     pub execs_hang: bool,
     /// Whether commands never exit.
     pub execs_never_exit: bool,

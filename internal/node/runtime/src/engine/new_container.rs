@@ -68,7 +68,7 @@ pub struct HealthCheck {
     pub retries: Option<u32>,
     /// Time after the start in which failures do not count.
     pub start_period: Option<Duration>,
-    /// Time between two checks in that period.
+    /// Time between two checks during the start period.
     pub start_interval: Option<Duration>,
 }
 

@@ -51,7 +51,7 @@ impl From<OneOffError> for UserError {
     }
 }
 
-/// Why a sandbox has no container, although no Docker call failed.
+/// Why a sandbox container could not be started, apart from Docker errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("the sandbox image was removed before the container was created")]

@@ -125,7 +125,7 @@ impl From<UnusableVolume> for UserError {
     }
 }
 
-/// Why a container would not find its data on this node.
+/// Why a container's data is unavailable on this node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MissingData {
     /// The local copy is outdated or missing, as reported by [`jaco_types::VolumeCopy::objection`].

@@ -47,7 +47,7 @@ impl Files {
             let Some((name, path)) = self.name_changed_file(data_mounts, directory).await? else { continue };
             let _writing = self.writing.lock(&name).await;
             self.report_own(data_mounts, first(&name, OwnedData::File(path))).await?;
-            // Park the file, because it belongs to no replica's directory.
+            // Park the file (store it under its record name), because it belongs to no replica's directory.
             self.move_file(directory, &layout.parked_file(&name)).await?;
         }
         Ok(())
@@ -142,8 +142,8 @@ impl Files {
         if !is_disposable {
             return Ok(());
         }
-        // The removal waits for the helper to exit. A replica may have been created during the measurement, and its
-        // start needs the lock.
+        // Deleting the volume waits until no container mounts it. Abort if a replica was created during the
+        // measurement, because its start needs the lock.
         tokio::select! {
             deleted = self.delete_data(&location) => deleted?,
             mounted = self.until_mounted(name) => return mounted,

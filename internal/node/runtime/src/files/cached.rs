@@ -1,4 +1,5 @@
-//! Caches staging copies on the node between backups, so that the next backup writes only the changes (docs/adr/0029).
+//! Caches staging copies (local copies of volumes that backups read from), so that the next backup writes only the
+//! changes (docs/adr/0029).
 //!
 //! The next backup still compares every byte, and cached copies are evicted whenever anything else needs the disk
 //! space. They are tracked only in memory, so after a daemon restart they are deleted like any other leftover staging
@@ -84,8 +85,8 @@ fn has_enough_space<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>)
     free / FREE_PER_CACHED >= copies.map(|copy| copy.bytes).sum()
 }
 
-/// Returns the free bytes on the disk that holds a volume. The daemon may not enter Docker's data directory, so it
-/// measures the nearest accessible ancestor.
+/// Returns the free bytes on the disk that contains a volume. The daemon lacks permission to enter Docker's data
+/// directory, so it measures the nearest accessible ancestor.
 pub(super) fn free_bytes_at(mountpoint: &str) -> u64 {
     Path::new(mountpoint).ancestors().find_map(|dir| jaco_fs::disk_space(dir).ok()).map_or(0, |(free, _)| free)
 }

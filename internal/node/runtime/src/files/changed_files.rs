@@ -1,8 +1,9 @@
 //! Finds the copies of project files that containers have modified, and moves the valid copy to where its replica
 //! mounts it.
 //!
-//! Such a copy is a directory with a single file, and its state file holds the name of its record. The directory is
-//! either the replica's own, or is parked under that name because it just arrived or was displaced by another copy.
+//! Each copy is a directory with a single file, and its state file contains the name of its record. A copy that just
+//! arrived or was displaced by another is *parked*: it is stored under the record name instead of in the replica's
+//! directory.
 
 use std::path::{Path, PathBuf};
 
@@ -100,8 +101,8 @@ impl Files {
         let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != own) else {
             return Ok(());
         };
-        // Commands locate a directory through its owner, but find a parked one under any owner. So park it while the
-        // owner changes.
+        // Park the directory while its owner changes: commands locate a directory through its owner, but a parked one
+        // by name alone.
         let parked = layout.parked_file(&valid.volume);
         if found != parked {
             self.move_file(&found, &parked).await?;

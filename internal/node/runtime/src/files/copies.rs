@@ -80,8 +80,8 @@ impl Files {
         if service.reschedule == Reschedule::Always {
             return Ok(());
         }
-        // The replica may have been scheduled while a move was committing. No outdated copy would then prevent it from
-        // creating an empty volume here.
+        // The replica may have been scheduled while a move was committing. This node then has no outdated copy to fail
+        // the check above, and would create an empty volume.
         let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
         let is_missing_here = |copy: &&VolumeCopy| {
             copy.is_written
@@ -95,8 +95,8 @@ impl Files {
         }
     }
 
-    /// Runs the same check for an anonymous volume that a container is about to inherit. If the previous container did
-    /// not mount it, only the image reveals that it is needed.
+    /// Like `check_copies`, for an anonymous volume that a container is about to inherit. If the previous container did
+    /// not mount the volume, only the image shows that it is needed.
     pub(crate) async fn check_inherited(&self, name: &str, service: &jaco_types::ServiceSpec) -> Result<(), UserError> {
         let view = self.store.view();
         let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
@@ -138,7 +138,7 @@ impl Files {
             );
         }
         let mut result = Ok(());
-        // Reporting a merge may have failed, so a record with a seed is never final.
+        // Always recheck a seeded volume, because reporting its last merge of project files may have failed.
         let is_settled = |name: &String| {
             view.copy_on(name, self.node)
                 .is_some_and(|copy| copy.is_written && !copy.is_superseded() && copy.seed.is_none())
@@ -209,8 +209,8 @@ impl Files {
             // Content that was saved before a restore is not a copy of any volume.
             Phase::InUse if state_file.look.is_some() => return None,
             Phase::InUse => CopyState::Valid,
-            // The source and destination of a move look alike. This is the source if the scheduler has found the data
-            // elsewhere.
+            // The source and destination of a move have the same phase. This is the source if a copy on another node
+            // has writers.
             Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Outdated,
             Phase::Moved | Phase::New | Phase::Receiving => return None,
         };

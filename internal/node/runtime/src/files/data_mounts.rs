@@ -24,7 +24,7 @@ pub(crate) struct DataMounts {
     pub(super) unmounted: BTreeMap<String, String>,
     /// The directories of the container's copies of project files, modified or not.
     pub(super) files: BTreeSet<PathBuf>,
-    /// The same directories for a finished run.
+    /// Like `files`, for a finished run.
     pub(crate) orphaned_files: BTreeSet<PathBuf>,
     has_volumes_from: bool,
     /// Whether the container is running or about to start.
@@ -69,7 +69,7 @@ impl DataMounts {
         if let Some(replica_mounts) = DataMounts::of(view, node, container) {
             return Some(replica_mounts);
         }
-        // A standby has the index of its replica, and therefore the same files.
+        // A standby replica shares the index and the files of the replica that it covers for.
         let has_own_files = container.label(label::REPLICA_INDEX).parse::<u32>().is_err();
         Some(DataMounts {
             deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
@@ -93,8 +93,8 @@ impl DataMounts {
         copy.deployment == self.deployment && copy.owner().is_some_and(is_same)
     }
 
-    /// Returns the record to write for this container's data, or `None` to keep `stored`. `own` is the record to use if
-    /// none exists yet.
+    /// Returns the record to write for this container's data, or `None` to keep `stored`. `owned` is the record to use
+    /// if none exists yet.
     pub(super) fn record(&self, stored: Option<&VolumeCopy>, own: VolumeCopy) -> Option<VolumeCopy> {
         let Some(stored) = stored else { return Some(own) };
         let is_borrowed = self.has_volumes_from && !own.is_file() && !self.is_owner_of(stored);

@@ -74,8 +74,8 @@ impl Files {
         }
         drop(importing);
         let name = format!("jaco-helper-{:016x}", rand::random::<u64>());
-        // On the host network, the container would otherwise have the host's name, and restic would check the locks of
-        // other helpers by PID.
+        // On the host network, all helpers would share the host's name, and restic would wrongly use PIDs to decide
+        // whether another helper's lock is stale.
         body.hostname = Some(name.clone());
         self.engine.create_container(&name, None, body).await
     }

@@ -22,7 +22,7 @@ pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// The interval between polls for Compose projects. The runtime does not subscribe to the events of their containers.
 const COMPOSE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The Compose projects that Docker had at one point in time.
+/// The Compose projects found by the last poll.
 pub(crate) struct ComposeProjects {
     keys: BTreeSet<String>,
     seen_at: Instant,

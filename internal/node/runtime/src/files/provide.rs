@@ -25,7 +25,8 @@ pub(crate) enum LifecycleStage {
 enum Content<'a> {
     /// Exactly this archive, written once: read-only files, and data from `--copy-data`.
     Once(&'a BlobId),
-    /// This archive initially. Afterward, the choice determines whether it is merged with changes that containers made.
+    /// This archive is the initial content. The [`SeedChoice`] determines whether a later archive is merged with the
+    /// containers' changes.
     Seed(&'a BlobId, Option<SeedChoice>),
     /// Whatever containers write.
     Any,

@@ -54,8 +54,8 @@ impl Volume {
     }
 }
 
-/// A saved copy of a volume's content. If it is dropped unconfirmed, it is deleted later, because the volume still has
-/// that content.
+/// A saved copy of a volume's content. A copy that is dropped without confirmation is deleted later, because the
+/// original content was not replaced.
 pub(crate) struct SavedCopy {
     location: Location,
     bytes: u64,
@@ -136,7 +136,8 @@ impl Files {
         }
     }
 
-    /// Whether replaced content may be deleted. It may not if it has no state file.
+    /// Whether the retention of replaced content has ended, or saving it was interrupted. False if it has no state
+    /// file.
     async fn is_expired(&self, location: &Location) -> Result<bool, UserError> {
         let Some(state_file) = StateFile::read(&self.options.layout, location).await? else { return Ok(false) };
         // The first hour that was counted was only a partial one.

@@ -71,8 +71,7 @@ fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> R
 }
 
 impl Files {
-    /// Writes the values if their versions have changed. `running` is the container that uses the old values and may
-    /// need a signal.
+    /// Writes the values if their versions have changed. `running_container` uses the old values and may need a signal.
     pub(super) async fn write_secrets(
         &self,
         replica: &ReplicaDesired,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Layout, Location};
 use crate::error::FileError;
 
-/// The maximum length of a kept file's path in an observation, in characters.
+/// The maximum length of a preserved file's path in an observation, in characters.
 const MAX_PATH_CHARS: usize = 200;
 
 /// The number of earlier archives that a state file tracks. A deployment retains fewer revisions than this.
@@ -61,7 +61,8 @@ pub(crate) struct StateFile {
     pub(crate) copy_stamp: Option<[i64; 3]>,
     /// For a copy that has become data: the name of its record.
     pub(crate) name: Option<String>,
-    /// For an anonymous volume or saved content: the last measurement. Starting a container invalidates it.
+    /// For an anonymous volume or content saved before a restore: the last measurement. Starting a container
+    /// invalidates it.
     pub(crate) look: Option<Measurement>,
     /// For content that a restore replaced: the hours of daemon uptime that have elapsed since.
     pub(crate) hours_aside: u32,

@@ -14,9 +14,9 @@ use crate::engine::{EngineError, Image};
 /// How long an unpinned image is kept after its last revision, because only its registry could restore it. A pinned
 /// image is removed immediately, since the image store keeps it for that long.
 const UNPINNED_TTL: Duration = Duration::from_secs(3600);
-/// The same retention when disk space is low.
+/// Like `UNPINNED_TTL`, when disk space is low.
 const UNPINNED_LOW_SPACE_TTL: Duration = Duration::from_secs(600);
-/// The delay before checking an image again that a container is using.
+/// The delay before rechecking an image that a container is using.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The images that the retained revisions refer to.
@@ -141,7 +141,7 @@ impl NodeImages {
         self.inventory.change(|entries| entries.get_mut(name).map(|entry| entry.next_try = next_try)).await;
     }
 
-    /// Pushes to the image store the pinned images that Docker obtained elsewhere, unless the store has fetched them in
+    /// Pushes the pinned images that Docker obtained elsewhere to the image store, unless the store has fetched them in
     /// the meantime.
     pub(crate) async fn store_pulled(&self) {
         let Some(images) = &self.images else { return };

@@ -63,8 +63,8 @@ fn auth_of(registry: &Registry) -> RegistryAuth {
     RegistryAuth { username: auth.username.clone(), password: auth.password.clone().into() }
 }
 
-/// Returns the most specific error. Docker only knows that a request to the loopback registry failed, but the image
-/// store knows why.
+/// Returns the most specific error. Docker only reports that a request to the loopback registry failed, while the image
+/// store records the cause.
 fn cause(registry: &Registry, error: EngineError) -> PinnedError {
     match registry.failure() {
         Some(failure) if !error.is_unreachable() && !error.is_out_of_space() => failure.into(),
@@ -115,7 +115,7 @@ impl NodeImages {
                     return pulled;
                 }
                 is_rate_limited |= failure.is_some_and(|failure| failure.is_rate_limited());
-                // Keep the first error, which is more informative than a missing stand-in image.
+                // Keep the first error, which is more informative than a missing substitute image.
                 if pulled.is_ok() || form == ManifestSource::Original {
                     result = pulled;
                 }
@@ -186,8 +186,8 @@ impl NodeImages {
         self.track_name(tag, Some(&pinned.digest), self.engine.tag(&pinned.name, tag)).await
     }
 
-    /// Runs a call that gives an image a name that others may also use. JACO takes ownership of the name unless someone
-    /// else already owned it.
+    /// Runs a call that gives an image a name that others may also use. JACO manages the name from then on, unless it
+    /// already existed and was unmanaged.
     async fn track_name(
         &self,
         name: &str,
@@ -223,7 +223,7 @@ impl NodeImages {
         Ok(image)
     }
 
-    /// Pushes a pinned image that Docker pulled directly to the image store, as a stand-in for the pinned digest.
+    /// Pushes a pinned image that Docker pulled directly to the image store, as a substitute for the pinned digest.
     pub(super) async fn store_stand_in(
         &self,
         images: &Arc<Images>,

@@ -171,7 +171,8 @@ struct Destination<'a> {
 }
 
 impl Destination<'_> {
-    /// Resolves the destination. An existing directory receives the copy, and any other path names the copy itself.
+    /// Resolves the destination. If `path` is an existing directory, the copy is placed in it; otherwise `path` is the
+    /// path of the copy.
     fn of(path: &str, is_directory: bool) -> Destination<'_> {
         let (directory, name) = if is_directory { (path, "") } else { path.rsplit_once('/').unwrap_or(("", path)) };
         Destination { directory: format!("{directory}/"), name }

@@ -1,4 +1,5 @@
-//! Confirms with the cluster, immediately before an exclusive container starts, that this node still owns its slot.
+//! Confirms with the cluster, immediately before an exclusive container starts, that this node still owns its slot (the
+//! cluster-wide lock on the replica).
 //!
 //! The local view may be stale, and the slot may already belong to another node. The slot is therefore read with a
 //! linearizable read, and the lease must cover both that read and the start.

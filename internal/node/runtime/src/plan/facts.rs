@@ -25,7 +25,7 @@ pub struct Facts<'a> {
     pub permits: &'a ExclusivePermits,
     /// This cluster's containers on this node, by ID.
     pub containers: &'a BTreeMap<String, Container>,
-    /// The signals that Docker has sent to them.
+    /// The signals that Docker has sent to those containers.
     pub signals: &'a Signals,
     /// The replicas with a step in progress.
     pub busy: &'a BTreeSet<ReplicaId>,

@@ -1,7 +1,7 @@
 //! Keeps each replica's failures, backoff and pending changes in memory between plans.
 //!
 //! After a daemon restart, this state is initialized from the committed observation, so that no failure is lost or
-//! invented.
+//! counted twice.
 
 mod failed_run;
 mod steps;
@@ -122,7 +122,7 @@ pub struct Memory {
     pub mishaps: FailureHistory,
     /// The earliest monotonic time of the next attempt.
     pub retry_at: Option<u64>,
-    /// The same time on the wall clock. Set only after a container failure, not after a failed step.
+    /// `retry_at` on the wall clock. Set only after a container failure, not after a failed step.
     pub next_attempt_ms: Option<u64>,
     /// Dependencies that had no running replica at the last plan. Recorded only while the container is failing.
     pub missing_dependencies: BTreeSet<ServiceName>,
@@ -152,8 +152,8 @@ pub struct Memory {
     pub recent_failures: Vec<u64>,
     /// Set after a reboot or a Docker restart, until the container is running again.
     pub(super) interruption: Option<Interruption>,
-    /// The monotonic time since which a task that was stopped by a signal has been waiting to see whether Docker shuts
-    /// down.
+    /// The monotonic time at which a signal stopped a task. Its result is deferred until it is clear whether Docker is
+    /// shutting down.
     pub(super) signaled_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,
@@ -282,8 +282,8 @@ impl Memory {
         self.next_attempt_ms = Some(now.wall_ms + delay);
     }
 
-    /// Records that the container is on a locked volume. Must be called before [`Memory::update`], which forgets who
-    /// stopped a run.
+    /// Records that the container is on a locked volume. Must be called before [`Memory::update`], which clears the
+    /// container's entry in `halted`.
     pub(super) fn record_volume_lock(&mut self, container: &Container) {
         let has_failed = self.counted_run == Some(Run::of(container));
         if self.halted.contains(&container.id) && !has_failed {

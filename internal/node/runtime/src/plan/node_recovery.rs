@@ -81,7 +81,8 @@ fn is_expected(records: &Records<'_>, id: &ReplicaId, container: &Container, now
     let own_id = ReplicaId::global(&observed.deployment, &observed.service, &node.hostname);
     let is_same = own_id.is_ok_and(|own| own == *id) && container.label(label::SPEC_HASH) == service.hash().as_str();
     let gets_replica = service.stopped.is_none() && !node.cordoned && view.get::<NodeOperation>(&key).is_none();
-    // An operator may have abandoned this node's data in the meantime, and a lease must expire on time.
+    // Do not keep a stateful container, whose data an operator may have abandoned in the meantime, or an exclusive one,
+    // which must stop when its lease expires.
     let has_data = service.is_stateful() || container.anonymous_data().next().is_some();
     let may_linger = !has_data && epoch_of(container).is_none();
     // Until the next report, requests are routed to the new replica based on the observation from before the outage.

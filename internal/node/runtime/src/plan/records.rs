@@ -53,7 +53,7 @@ pub struct Records<'a> {
     /// Replicas to leave untouched: those whose spec is missing from the cluster state, one-off containers, and the
     /// global replicas that a recovering node expects.
     pub blocked: BTreeSet<ReplicaId>,
-    /// The deployments of all these replicas.
+    /// The deployments of the wanted and blocked replicas.
     pub deployments: BTreeSet<DeploymentName>,
     /// This node's committed observations.
     pub committed: BTreeMap<ReplicaId, &'a ReplicaObserved>,

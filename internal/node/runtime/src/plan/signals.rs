@@ -38,8 +38,8 @@ impl Signals {
         self.0.retain(|container, _| exists(container));
     }
 
-    /// Whether a container's last run was signaled to stop. With a custom `stop_signal`, any signal may have been that
-    /// one.
+    /// Whether a container's last run was signaled to stop. With a custom `stop_signal`, every signal counts as a stop
+    /// signal.
     pub(super) fn was_signaled_to_stop(&self, container: &Container, has_own_stop_signal: bool) -> bool {
         let last = self.0.get(&container.id).copied().unwrap_or_default();
         let at_ms = if has_own_stop_signal { last.any_at_ms } else { last.harmful_at_ms };

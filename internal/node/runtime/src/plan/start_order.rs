@@ -10,7 +10,7 @@ use crate::engine::{Container, Health};
 
 /// The timeout for waiting on any dependency.
 const DEPENDENCY_TIMEOUT_MS: u64 = 120_000;
-/// The timeout for waiting on a leader, without which nothing is known about other nodes.
+/// The timeout for waiting on a leader. Without one, the state of dependencies on other nodes is unknown.
 const LEADER_TIMEOUT_MS: u64 = 20_000;
 /// After a power failure on all nodes, the cluster state still shows containers as running. Within this time, their
 /// nodes either report or count as unresponsive.

@@ -1,4 +1,5 @@
-//! Evaluates the health verification of a replica's new container during a rollout. Pure.
+//! Evaluates health verification, the period during a rollout in which a replica's new container must prove healthy.
+//! Pure.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use crate::engine::Container;
 
 /// The minimum time that a container has after its start to pass its health check.
 const MIN_HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Added to the time that a slower health check needs.
+/// Added to the time that a slow health check needs for its start period and retries.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 /// The time after `monitor` ends within which the ports of a container's routes must accept connections.
 const PORT_TIMEOUT_MS: u64 = 120_000;

@@ -90,8 +90,8 @@ impl<'a> World<'a> {
     }
 }
 
-/// Returns the replica that a container belongs to: the one in its label, or that replica's old copy if only the old
-/// copy is desired on this node.
+/// Returns the replica that a container belongs to: the one in its label, or that replica's `.old` record if only that
+/// record is desired on this node.
 pub fn owner_of(wanted: &BTreeMap<ReplicaId, Wanted<'_>>, container: &Container) -> Option<ReplicaId> {
     let id = replica_of(container)?;
     if wanted.contains_key(&id) {
@@ -119,7 +119,7 @@ pub fn by_replica<'a>(
 pub(crate) struct Split<'a> {
     /// The container that was created from the desired spec.
     pub(crate) current: Option<&'a Container>,
-    /// All other containers of the replica, ordered by how much they are worth keeping.
+    /// All other containers of the replica, in order of preference for keeping them.
     pub(crate) outgoing: Vec<&'a Container>,
 }
 
@@ -179,8 +179,8 @@ pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
     unhealthy || has_stale_namespace(world, container) || world.facts.is_on_locked_volume(container)
 }
 
-/// Whether a container whose namespace this one shares was started after it. That start created a new namespace, and
-/// this container is still in the old one.
+/// Whether the container that owns a shared namespace was restarted after this container started. The restart created a
+/// new namespace, and this container is still in the old one.
 fn has_stale_namespace(world: &World<'_>, container: &Container) -> bool {
     container
         .shares

@@ -1,10 +1,12 @@
-//! Creates staging copies of volumes, and freezes their containers while the last changes are copied (docs/adr/0028).
+//! Creates staging copies of volumes for backups, and freezes (pauses) their containers while the last changes are
+//! copied, so that the copies are crash-consistent (docs/adr/0028).
 //!
 //! Invariants:
 //! - A frozen container stays in routing, is not probed, and does not count as failed.
-//! - While the volumes are settled, no container that mounts them starts or stops.
+//! - While a [`Settled`] guard exists, no container that mounts its volumes starts or stops.
 //! - A file lists the containers of a freeze while they may be paused, so that a restarted daemon can unpause them.
-//! - A freeze is valid only if the freezer confirms that it lasted until the work was done.
+//! - A freeze is valid only if the freezer, the helper container that pauses the others, confirms that it lasted until
+//!   the work was done.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,7 +50,7 @@ impl FrozenContainers {
         self.thawed_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a paused state that the inspection with this sequence number found was caused by a backup.
+    /// Whether a backup had frozen the container when the inspection with this sequence number ran.
     pub(super) fn has(&self, container: &str, sequence: u64) -> bool {
         self.lock().get(container).is_some_and(|thawed| sequence < *thawed)
     }
@@ -65,7 +67,8 @@ pub struct StagedVolume {
     _volume: Option<OpenVolume>,
 }
 
-/// A guard for volumes on which no job is running, and on which no container starts or stops until it is dropped.
+/// A guard that keeps volumes ready for a freeze: no job is running on them, and no container starts or stops on them
+/// until it is dropped.
 pub struct Settled {
     shared: Arc<Shared>,
     containers: Vec<String>,
@@ -183,8 +186,8 @@ impl Shared {
         std::fs::write(path, containers.join("\n"))
     }
 
-    /// Ends a freeze that neither its daemon nor its freezer ended, because they exited or Docker did not respond in
-    /// time.
+    /// Unpauses the containers that an earlier freeze left paused, because its daemon and freezer exited or Docker did
+    /// not respond in time.
     pub(super) async fn end_leftover_freeze(&self) -> Result<(), UserError> {
         let Ok(_freeze_lock) = self.frozen.freeze_lock.try_lock() else { return Ok(()) };
         self.thaw_listed().await

@@ -41,8 +41,8 @@ pub(super) enum LockMode {
 pub(super) enum LockState {
     /// The reconciler has not seen it yet.
     Requested,
-    /// Nothing is stopped until this job, migration or `jaco run` has finished. It would otherwise lose its work, or
-    /// prolong the downtime of the others.
+    /// Nothing is stopped until this job, migration or `jaco run` has finished. Stopping it would lose its work, and
+    /// stopping only the other containers would prolong their downtime.
     Awaiting(ReplicaId),
     /// No container starts on the volumes, and running ones are being stopped.
     Stopping,

@@ -155,9 +155,8 @@ fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Op
         .min_by(|a, b| a.name.cmp(&b.name))
 }
 
-/// Whether a single revision matches both the replica and the container. A replica that shares with a container gains
-/// that container's host access, and a container from an earlier revision may have more than the current revision may
-/// grant.
+/// Whether a single revision matches both the replica and the container. Sharing a container's namespaces or volumes
+/// grants its host access, which in an earlier revision may exceed what the current one allows.
 fn share_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let peer = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
     [Some(wanted.deployment), peer.map(|peer| peer.deployment)].into_iter().flatten().any(|revision| {

@@ -170,13 +170,13 @@ impl OpenVolume {
     pub async fn restore(&mut self, archive: Chunks<'_>) -> Result<(), UserError> {
         let state_file =
             StateFile { look: None, is_from_compose: false, ..self.shared.state_file(&self.location).await? };
-        // An interrupted restore may still be completed, so a new volume must no longer be cleared. The phases that
-        // protect a move are kept.
+        // An interrupted restore may be completed later, so a new volume leaves `Phase::New`, in which it could be
+        // cleared. The phases that protect a move are kept.
         let phase = if state_file.phase == Phase::New { Phase::InUse } else { state_file.phase };
         self.write_state(StateFile { phase, restore_pending: true, ..state_file.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
-        // The helper replaces nothing before EOF on its input. Confirming the saved copy last means that an earlier
-        // failure leaves none for `--undo` to find.
+        // The helper replaces nothing before EOF on its input. Confirm the saved copy just before EOF, so that `--undo`
+        // finds no copy from a restore that failed earlier.
         let saved_copy = self.saved_copy.take();
         let files = &self.shared.runner.files;
         let confirm = async move {
@@ -200,7 +200,8 @@ impl OpenVolume {
         self.helper.write(0, Operation::Clear, empty_body()).await.map(|_| true)
     }
 
-    /// Syncs what that process wrote to disk, and then allows containers to start on the volume.
+    /// Syncs the data written since [`OpenVolume::begin_fill`] to disk, and then allows containers to start on the
+    /// volume.
     pub async fn end_fill(&mut self) -> Result<(), UserError> {
         self.helper.write(0, Operation::Sync, empty_body()).await?;
         let state_file = self.shared.state_file(&self.location).await?;

@@ -250,7 +250,8 @@ impl Reconciler {
         deadlines.chain(planned).chain(recovery_check).fold(next_resync, u64::min)
     }
 
-    /// Leaves untouched the containers whose replicas a recovering node expects. Returns when to check them again.
+    /// Blocks steps for the replicas that a recovering node expects to be scheduled again, so that their containers are
+    /// kept. Returns when to check them again.
     fn keep_expected(&mut self, records: &mut Records<'_>, now: Now) -> Option<u64> {
         self.recovery = self.recovery.advance(records, now);
         let expected = self.recovery.expected(records, &self.containers, now);

@@ -90,7 +90,8 @@ fn audit_oom_kills(
             ("node", node),
             ("killed_at", killed_at.to_string()),
         ];
-        // A replica that returns to this node remembers kills that are missing from its last observation.
+        // A replica that returns to this node may have OOM kills in memory that are already audited but missing from
+        // its last observation.
         let is_this_kill = |record: &AuditRecord| {
             record.event == "oom_killed" && subject.iter().all(|(key, value)| record.payload.get(*key) == Some(value))
         };

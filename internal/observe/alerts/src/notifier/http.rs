@@ -64,7 +64,7 @@ pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Resul
     Ok(Request::post(url, "application/json", body.to_string()))
 }
 
-/// Returns the length in UTF-16 code units. No service counts characters as longer than this.
+/// Returns the length in UTF-16 code units, which is an upper bound on every service's character count.
 fn utf16_length(text: &str) -> usize {
     text.encode_utf16().count()
 }
@@ -76,7 +76,7 @@ fn with_title(message: &Message, limit: usize, escape: fn(&str) -> String) -> St
     first_line + &escape(&text)
 }
 
-/// All Slack mentions and labeled links are enclosed in `<` and `>`.
+/// Escapes Slack markup. All mentions and labeled links are enclosed in `<` and `>`.
 fn for_slack(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -17,7 +17,8 @@ use crate::target::{MailTls, Target};
 const SEND_TIMEOUT: Duration = Duration::from_secs(40);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The outer error is the reason why the server did not respond.
+/// Sends the email. Returns the outer error if the server did not respond, and the inner error if the SMTP session
+/// failed.
 pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Result<Result<(), DeliveryError>, String> {
     let mail = compose(target, message)?;
     let tls = MailTls::of(url)?;
@@ -36,7 +37,7 @@ pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Resul
     let timed_out = |_| format!("no response within {} s", SEND_TIMEOUT.as_secs());
     match timeout(SEND_TIMEOUT, Box::pin(sent)).await.map_err(timed_out)?? {
         Ok(mut connection) => {
-            // The server has accepted the email, whether or not this succeeds.
+            // The server has already accepted the email, so the result of `QUIT` is irrelevant.
             drop(timeout(QUIT_TIMEOUT, connection.quit()).await);
             Ok(Ok(()))
         }
@@ -64,7 +65,7 @@ fn delivery_error(error: &lettre::transport::smtp::Error) -> DeliveryError {
     if error.is_permanent() { DeliveryError::Rejected(reason) } else { DeliveryError::Retryable(reason, None) }
 }
 
-/// The library encodes the headers, so no text can inject another header.
+/// Builds the email. The library encodes header values, which prevents header injection.
 fn compose(target: &Target, message: &Message) -> Result<lettre::Message, String> {
     let (from, recipients) = target.mailboxes()?;
     let id = format!("<{:032x}@{}>", rand::random::<u128>(), from.email.domain());

@@ -1,6 +1,6 @@
 //! Opens the connection to a mail server, up to the point where the SMTP library takes over.
 //!
-//! STARTTLS is performed here, because that library would use its own TLS configuration.
+//! STARTTLS is performed here, because the library would use its own TLS configuration instead of JACO's.
 
 use std::fmt;
 use std::io;
@@ -90,7 +90,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Wraps a stream. Reads return `first` before the stream's own bytes.
+    /// Wraps a stream. Reads return `prefix` before the stream's own bytes.
     fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static,
         first: &'static [u8],

@@ -44,7 +44,7 @@ enum ReadOutcome {
     NotFound,
     /// Docker cannot read past a corrupt spot in its log file, for example after a power failure.
     Corrupt,
-    /// Only a read without follow mode can determine which lines come next.
+    /// Lines may have been skipped or repeated. Only a read without follow mode can determine which lines come next.
     InDoubt,
     /// Docker sends no tail, for example after its log file was truncated.
     NoTail,
@@ -53,7 +53,7 @@ enum ReadOutcome {
 /// Why it is unknown which lines of the Docker log are stored.
 #[derive(Clone, Copy)]
 enum Uncertainty {
-    /// The journal lost its positions. No line after this time had been stored by then.
+    /// The journal lost its read positions. No line newer than `at_ns` had been stored when that happened.
     PositionLost { at_ns: u64 },
     /// The last stored line is gone, and the timestamps do not show which lines followed it.
     ClockSetBack,
@@ -124,7 +124,7 @@ impl Reader {
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
         self.set_position(position);
         self.logs.disk().with(Disk::ensure_space).await?;
-        // A timestamp in the future says nothing about the lines of a new container.
+        // Ignore a loss time in the future, because it would also cover the lines of a new container.
         if position.is_none() && (1..=self.now_ns()).contains(&lost_at_ns) {
             self.skip_uncertain(Uncertainty::PositionLost { at_ns: lost_at_ns }).await?;
         }
@@ -132,7 +132,8 @@ impl Reader {
             let request = self.followed.requests.borrow();
             request.container.is_up && !request.is_being_removed
         };
-        // In follow mode, the read would wait for a later line until the clock has caught up.
+        // Avoid follow mode if the stored position is in the future: the read would wait for a later line until the
+        // clock has caught up.
         let mut window = Window::at(self.position, is_running && !self.is_ahead_of_clock());
         let mut has_followed = false;
         let mut abandoned = None;
@@ -217,13 +218,14 @@ impl Reader {
         self.store(batch, position).await.map(|()| is_reached)
     }
 
-    /// `abandoned` is the last read that was in doubt. It stays open until another read finds the position, because
-    /// only it can still read a file that a log rotation has deleted.
+    /// Reads and stores the lines in `window`. `abandoned` is the last read that may have skipped lines. It stays open
+    /// until another read finds the position, because only the open read can still access a file that log rotation has
+    /// deleted.
     async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<ReadOutcome, UserError> {
         let read_options = ReadOptions { follow: window.follows, since_ms: None, tail: window.tail };
         let generation = self.followed.requests.borrow().generation;
-        // If a new read found nothing, the previous one had not stalled, and watching it would only raise the same
-        // false alarm.
+        // Disable stall detection if the last restart after a stall found no new lines. That stall was a false alarm,
+        // which would only repeat.
         let is_watched = self.stalled_at.is_none() || self.stalled_at != self.position;
         let mut lines = stall::read(&self.logs, self.followed.id(), read_options, is_watched);
         let mut resume = Resume::new(self.position, window.tail);
@@ -262,7 +264,7 @@ impl Reader {
                     }
                     let mut reason = NOT_IN_ENGINE;
                     if let Some(earlier) = abandoned.take().filter(|_| lacks_beginning) {
-                        // That read may have skipped a whole file, so the gap is still recorded.
+                        // The abandoned read may have skipped a whole file, so the gap is still recorded.
                         if self.salvage(earlier, line.time_ns).await? {
                             reason = ROTATED;
                         }
@@ -324,7 +326,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The default position is the one before the first line.
+    /// Sets the stored position. `Position::default()` means that no line is stored yet.
     fn set_position(&mut self, position: Option<Position>) {
         self.position = position.filter(|position| position.time_ns != 0);
         let latest_ns = self.position.map_or(0, |position| position.latest_ns);

@@ -12,7 +12,8 @@ pub(super) const LONG_LINE_BYTES: usize = 16 << 10;
 /// Docker never fills a one-megabyte log file faster than this.
 pub(super) const MIN_ROTATION_INTERVAL_NS: u64 = 20_000_000;
 
-/// Returns whether the reader is behind, and enough time has passed since the previous line to fill a whole file.
+/// Returns whether Docker may have skipped lines before `line`: the reader is behind, and the time since the previous
+/// line is long enough to fill a whole file.
 pub(super) fn may_follow_a_skip(before_ns: u64, line: &LogLine, awaited_since_ms: u64) -> bool {
     let is_behind = line.time_ns / 1_000_000 <= awaited_since_ms;
     is_behind && line.time_ns.saturating_sub(before_ns) >= MIN_ROTATION_INTERVAL_NS

@@ -37,7 +37,8 @@ impl Resume {
     pub(super) fn classify(&mut self, time_ns: u64) -> Step {
         let Some(sought) = self.sought else { return Step::Take };
         self.seen += 1;
-        // Otherwise the position comes from `position_after_time`. An earlier line then proves that the read skipped nothing.
+        // A position without repeats comes from `position_after_time` and refers to a time, not a line. Any earlier
+        // line then proves that the read skipped nothing.
         let is_line = sought.repeats > 0;
         if !is_line && time_ns > sought.time_ns && self.seen > 1 {
             self.sought = None;

@@ -1,12 +1,12 @@
-//! Detects when a read in follow mode stops receiving lines that Docker has.
+//! Detects when a read in follow mode stops receiving lines that are in Docker's log.
 //!
 //! If Docker 20.10 rotates a log while sending the first lines, it stays on the old file until the next rotation, and
-//! then skips a whole file. Whenever the read is idle, Docker is therefore queried for its last line, until the read
-//! has once been seen to include that line.
+//! then skips a whole file. Whenever the read is idle, this module therefore queries Docker for its last line, until
+//! the read has caught up with that line once.
 //!
-//! On any Docker version, a read also stalls when an operator truncates the log file, so the query is repeated after
-//! longer idle periods from then on. After a truncation, and until the next rotation, Docker hangs on every tail
-//! request and serves only reads of the whole log.
+//! On any Docker version, a read also stalls when an operator truncates the log file. A read that has caught up is
+//! therefore still checked, but after longer idle periods. After a truncation, and until the next rotation, Docker
+//! hangs on every tail request and serves only reads of the whole log.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use super::replay::{LONG_LINE_BYTES, MIN_ROTATION_INTERVAL_NS};
 use crate::{Logs, ReadOptions, ResponseStream};
 
 const IDLE_TIMEOUT: Duration = Duration::from_nanos(MIN_ROTATION_INTERVAL_NS);
-/// How long Docker may take to send a line that it is known to have.
+/// How long Docker may take to send a line that is known to be in its log.
 const LINE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The initial and the maximum idle time after which a live read is checked.
+/// The initial and the maximum idle time after which a read that has caught up is checked.
 const MIN_LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -83,12 +83,12 @@ struct WatchedRead {
     last_ns: Option<u64>,
     /// The timestamp of a line that Docker has but has not sent yet.
     pending_ns: Option<u64>,
-    /// The output stream of that line, if the line may be incomplete. A read withholds a long line until it is
+    /// The output stream of the pending line, if that line may be incomplete. A read withholds a long line until it is
     /// complete, while the other output stream continues.
     unfinished_on: Option<LogStream>,
     /// How long to wait for the next line.
     line_timeout: Duration,
-    /// Whether the read was seen to include Docker's last line.
+    /// Whether the read has caught up with Docker's last line.
     is_live: bool,
 }
 

@@ -2,12 +2,12 @@
 
 use crate::block::Position;
 
-/// A read first searches this many trailing lines for the last stored line. Docker finds them without reading the rest,
-/// and the first of them shows whether they are enough. The tail then only doubles, because reading lines before the
-/// stored one is wasted work.
+/// A read first searches this many trailing lines for the last stored line. Docker finds them without reading the whole
+/// log, and the first line shows whether the tail is long enough. If not, the tail is just doubled, because reading
+/// lines before the stored one is wasted work.
 const INITIAL_TAIL: u32 = 1000;
 const MAX_TAIL: u32 = 5_000_000;
-/// A read that is further behind does not use follow mode, because it would soon be in doubt and have to restart.
+/// A read with a longer tail does not use follow mode, because it would soon risk skipping lines and have to restart.
 const MAX_FOLLOWED_TAIL: u32 = 16_000;
 
 #[derive(Clone, Copy)]

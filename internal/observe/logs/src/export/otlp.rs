@@ -63,9 +63,10 @@ impl Batch {
     }
 }
 
-/// Uses OpenTelemetry's attribute names. Loki turns all of them except `host.name` into labels, and rejects a line that
-/// is an hour older than the newest line with the same labels. `container.name` therefore includes the node; otherwise
-/// the lines of a returning node would be rejected because the replica's successor has sent newer ones.
+/// Builds a resource with OpenTelemetry's attribute names. Loki turns all attributes except `host.name` into labels,
+/// and rejects a line that is an hour older than the newest line with the same labels. `container.name` therefore
+/// includes the node. Otherwise, Loki would reject a returning node's backlog if the rescheduled replica has already
+/// sent newer lines.
 fn resource_logs_of(name: &LogStreamId, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
     let attributes = attributes([
         ("service.namespace", name.deployment.to_string()),

@@ -1,8 +1,8 @@
 //! Decides what a server's response means for a batch. Pure.
 //!
-//! OTLP retries a request only after 429, 502, 503 and 504, because other senders have no space to queue lines. Here, a
-//! wrong password or path must not lose lines either, so lines are dropped only if the response is about the lines
-//! themselves.
+//! OTLP specifies retries only for 429, 502, 503 and 504, because typical senders cannot queue many lines. This
+//! exporter queues on disk, so it also retries after errors such as a wrong password or path. It drops lines only if
+//! the server rejects the lines themselves.
 
 use std::time::Duration;
 

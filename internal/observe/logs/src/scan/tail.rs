@@ -1,4 +1,5 @@
-//! Finds the blocks that contain the last lines of each tail group, by scanning backward in time. Blocking.
+//! Finds the blocks that contain the last N lines of each tail group (a replica, or a service's former replicas), by
+//! scanning backward in time. Blocking.
 //!
 //! This only counts lines. The scan then reads the blocks forward, so a tail of any length uses little memory.
 
@@ -10,7 +11,7 @@ use jaco_types::LogStream;
 use super::{Content, Unread, pieces, wanted_entries};
 use crate::query::Query;
 
-/// The lines of one group in the chosen blocks.
+/// The line counts of one tail group in the chosen blocks.
 #[derive(Default)]
 struct Count {
     all: u64,
@@ -49,7 +50,7 @@ impl Tail {
         }
     }
 
-    /// Returns whether a group has enough lines after `after_ns`. That time must not increase between calls.
+    /// Returns whether a group has enough lines after `after_ns`, which must not increase between calls.
     fn is_full(&mut self, group: &str, after_ns: u64) -> bool {
         let Some(count) = self.counts.get_mut(group) else { return self.lines == 0 };
         while let Some(&(_, lines)) = count.uncertain.peek().filter(|(earliest_ns, _)| *earliest_ns > after_ns) {

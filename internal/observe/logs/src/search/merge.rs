@@ -54,7 +54,8 @@ impl Feed {
     }
 }
 
-/// Returns the latest timestamp of a line without a cursor, in milliseconds, or 0 if there was none.
+/// Merges the feeds and sends their lines to the client. Returns the latest timestamp of a line without a sequence
+/// number, in milliseconds, or 0 if there was none.
 pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Client) -> u64 {
     let mut by_first_line: BTreeMap<(u64, u64, usize), Feed> = BTreeMap::new();
     let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
@@ -91,8 +92,8 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
     uncounted_ms
 }
 
-/// Two nodes may have a copy of the same line. `last` holds the previous line's timestamp, sequence number, feed index
-/// and replica.
+/// Returns whether a line duplicates the previous one, which happens if two nodes have a copy of it. `last` is the
+/// previous line's timestamp, sequence number, feed index and replica.
 fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
     let ((ts_ns, number, feed_index), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
     let is_copy = (*ts_ns, *number) == (key.0, key.1) && *feed_index != key.2 && *replica == line.replica_id;
@@ -137,7 +138,8 @@ impl LineBuffer {
         }
     }
 
-    /// A rescheduled replica has a tail on each node that it ran on.
+    /// Applies the tail limit to the merged lines, because each node that a rescheduled replica ran on returns its own
+    /// tail.
     fn trim_to_tail(&mut self, query: &Query) {
         let Some(tail) = query.tail else { return };
         let (mut counts, mut kept) = (BTreeMap::<String, u32>::new(), VecDeque::new());

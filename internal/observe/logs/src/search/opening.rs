@@ -45,7 +45,8 @@ pub(super) async fn open(context: &SearchContext) -> Opened {
     let own = context.logs.parts().node;
     let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
     let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "the node is down".to_owned())));
-    // The nodes must know whose copies to return, so all of them are queried again when one turns out to be missing.
+    // Each node returns its copies of the missing nodes' lines, so all nodes are queried again whenever another one
+    // turns out to be missing.
     let responses = loop {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| !missing.contains_key(&node.id)));
         let request =
@@ -119,8 +120,8 @@ fn read_engine(context: &SearchContext, view: &View, node: &Node, error: &UserEr
     }
 }
 
-/// A long-dead node is of no interest to someone reading the newest lines of other nodes. But while a second node is
-/// missing, that node may hold the copy of the first node's lines.
+/// Warns about a missing node if it may have relevant lines. A long-dead node usually has none. If a second node is
+/// also missing, the lack of a copy proves nothing, because that node may store the copy.
 fn warn_about_missing(
     context: &SearchContext,
     view: &View,

@@ -16,7 +16,7 @@ pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequ
             "timeout" => request.ttl_ms = Some(read::<u64>(&name, value)?.saturating_mul(1000)),
             "metadata" => request.metadata = read(&name, value)?,
             "envVars" => request.variables = Some(v1::SandboxVariables { values: read(&name, value)? }),
-            // The SDKs send `true` by default, so it cannot allow more than the template does.
+            // The SDKs send `true` by default, so this option can only restrict the template's egress, never extend it.
             "allow_internet_access" => request.is_offline |= !read::<bool>(&name, value)?,
             "network" => network(read(&name, value)?, &mut request)?,
             // Commands and files always require the token, and `autoPauseMemory` has no effect without `autoPause`.
@@ -57,7 +57,7 @@ pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, Htt
     }
 }
 
-/// The library's error would include the value, which may be a secret.
+/// Deserializes an option. Discards serde's error, which would include the value, a possible secret.
 fn read<T: DeserializeOwned>(name: &str, value: Value) -> Result<T, HttpError> {
     serde_json::from_value(value).map_err(|_| HttpError::invalid(format!("`{name}` has a value of the wrong type")))
 }

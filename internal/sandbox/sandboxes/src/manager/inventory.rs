@@ -27,7 +27,7 @@ const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent starts to fill a pool.
 const MAX_CONCURRENT_FILLS: usize = 2;
 
-/// The purpose of a container. It only ever moves down this list.
+/// The lifecycle state of a container. Transitions only go from an earlier variant to a later one.
 #[derive(Debug, Clone)]
 pub(super) enum Purpose {
     Pool(Template),
@@ -100,8 +100,8 @@ impl Inventory {
         self.tracked.values_mut().filter(|tracked| matches!(tracked.purpose, Purpose::Leftover))
     }
 
-    /// Call this once the view is current. A leftover may have been offered just before the restart, with its record
-    /// still being written.
+    /// Sets a short deadline for each leftover container's record. Call this once the view is current. The deadline
+    /// covers a container that was offered just before the restart, whose record may still be in flight.
     pub(super) fn expire_leftovers(&mut self, now: Duration) {
         self.leftovers().for_each(|tracked| tracked.purpose = Purpose::Offered(now + LEFTOVER_TTL));
     }

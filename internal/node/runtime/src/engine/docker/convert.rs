@@ -270,7 +270,7 @@ pub(super) fn network(network: bollard::models::Network) -> Network {
     }
 }
 
-/// Converts an event. An event without a container is an error, or a daemon that sends garbage would appear to work.
+/// Converts an event. An event without a container ID is an error, so that malformed responses from Docker are noticed.
 pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> {
     let actor = event.actor.unwrap_or_default();
     let container = actor.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {

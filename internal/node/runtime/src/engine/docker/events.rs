@@ -67,7 +67,7 @@ impl EngineEvents for DockerEngine {
 
 impl DockerEngine {
     /// Returns when the Docker daemon started. The API does not report this, but Docker recreates its default network
-    /// on each start that no container survived. Returns `None` if that network is disabled.
+    /// at startup, unless live restore kept containers running. Returns `None` if that network is disabled.
     async fn start_time(&self) -> Result<Option<u64>, EngineError> {
         let docker = self.client().await?;
         let call = docker.inspect_network("bridge", None::<InspectNetworkOptions>);

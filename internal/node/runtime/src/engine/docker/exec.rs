@@ -129,7 +129,7 @@ enum Response {
     Rejected { status: u16, text: String },
 }
 
-/// Parses the bytes of a response that were read so far. `ended` means that no more will arrive. Pure.
+/// Parses the bytes of a response that were read so far. `at_eof` means that no more will arrive. Pure.
 fn parse_response(read: &[u8], ended: bool) -> Response {
     let head = read.windows(4).position(|four| four == b"\r\n\r\n").map(|at| at + 4);
     let (head, body) = read.split_at(head.unwrap_or(read.len()));
@@ -154,7 +154,7 @@ fn parse_response(read: &[u8], ended: bool) -> Response {
 struct Output {
     read: OwnedReadHalf,
     buffer: BytesMut,
-    /// Whether the output is framed. It is without a TTY, because stdout and stderr share the connection.
+    /// Whether the output is framed. Without a TTY, frames multiplex stdout and stderr on the connection.
     framed: bool,
     /// The stream of the current frame, and its number of remaining bytes.
     frame: Option<(OutputStream, usize)>,

@@ -14,8 +14,8 @@ fn is_marked(mount: &Mount) -> bool {
     labels.is_some_and(|labels| labels.contains_key(label::ANONYMOUS))
 }
 
-/// Returns the volumes to delete with a container that Docker does not delete itself: those that it inherited or
-/// tracks, and with `all` also those that were created for it.
+/// Returns the anonymous volumes that must be deleted explicitly with a container: those that it inherited or tracks,
+/// and with `include_created` also those that Docker created for it.
 pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTreeSet<String> {
     let host = found.host_config.as_ref();
     let labels = found.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();

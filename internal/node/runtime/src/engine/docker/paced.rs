@@ -32,7 +32,7 @@ pub(super) struct PacedSocket {
 }
 
 enum Socket {
-    /// Every write by Docker wakes a thread, even while nothing reads.
+    /// Registered with the reactor: every write by Docker wakes a thread, even while nothing reads.
     Watched(UnixStream),
     Unwatched(std::os::unix::net::UnixStream),
 }

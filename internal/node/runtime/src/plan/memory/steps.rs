@@ -54,8 +54,8 @@ impl Memory {
         self.next_attempt_ms = None;
     }
 
-    /// Records that a [`Step::Examine`] found a closed port. The retry follows soon, because the old container is
-    /// waiting for it.
+    /// Records that a [`Step::Examine`] found a closed port. The retry delay is short, because the old container keeps
+    /// running until the check passes.
     pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
         if let Step::Examine { run, .. } = step {
             let earlier = self.closed.take().filter(|closed| closed.run == *run);

@@ -29,8 +29,8 @@ pub(super) enum EngineState {
 
 /// State that is valid only while Docker is up. It is reset whenever Docker comes back.
 ///
-/// The containers are not included, so that one that Docker cannot inspect afterward keeps its last known state.
-/// Neither is the listing in progress, because two listings must not run concurrently.
+/// The containers are stored elsewhere, so that they keep their last known state if Docker cannot inspect them after a
+/// restart. So is the listing in progress, because two listings must not run concurrently.
 pub(super) struct EngineUp {
     pub(super) api: ApiVersion,
     /// Whether a full listing has completed.
@@ -249,7 +249,7 @@ impl Reconciler {
         let view = self.shared.store.view();
         let records = Records::read(&view, self.shared.node);
         let Some(container) = self.containers.get(container) else { return };
-        // A replica may take back the container of its old copy, and must then know about the OOM kill.
+        // Record the OOM kill for both the replica and its `.old` record, because the replica may reuse the container.
         for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
             self.memory.entry(id).and_modify(|memory| memory.mishaps.record_oom_kill(at_ms));
         }

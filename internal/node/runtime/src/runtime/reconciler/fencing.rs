@@ -1,4 +1,5 @@
-//! Registers this node's exclusive containers with the guard, and wakes the reconciler when the lease expires.
+//! Registers this node's exclusive containers with the guard, the watchdog process that stops them when the node's
+//! lease expires, and wakes the reconciler at that expiry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +94,7 @@ pub(super) async fn renewed(receiver: Option<&mut watch::Receiver<Option<Lease>>
     }
 }
 
-/// Returns the containers that the guard must know about: exclusive containers that are running or may be soon.
+/// Returns the containers to register with the guard: exclusive containers that are running or may be soon.
 pub(super) fn guarded(world: &World<'_>, plan: &Plan) -> BTreeMap<String, Duration> {
     let is_started = |container: &Container| {
         plan.steps.iter().any(|(_, step)| matches!(step, Step::Start { container: id, .. } if *id == container.id))
@@ -145,8 +146,8 @@ impl Reconciler {
         permits
     }
 
-    /// Ensures that the guard knows these containers. Returns false if it does not, in which case no exclusive
-    /// container may start.
+    /// Registers these containers with the guard. Returns false on failure, in which case no exclusive container may
+    /// start.
     pub(super) fn update_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
         let Some(exclusive) = &self.shared.exclusive else { return false };
         let orders = GuardOrders { lease: exclusive.lease.get(), containers };

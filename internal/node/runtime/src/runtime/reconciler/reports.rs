@@ -44,7 +44,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether this node knows what it should run, and the replica of each of its containers.
+    /// Whether the local cluster state has caught up and every container could be inspected.
     pub(super) fn knows_all_containers(&self) -> bool {
         self.caught_up && self.engine.up().is_some_and(|engine| !engine.has_unreadable)
     }

@@ -53,7 +53,8 @@ impl Reconciler {
         }
     }
 
-    /// Resets the backoff when an operator accepts this node's data, because it grew while the replicas were waiting.
+    /// Resets the backoff when an operator accepts this node's data, because the backoff grew while the replicas were
+    /// waiting.
     pub(super) fn watch_data_acceptance(&mut self, view: &jaco_state::View) {
         let waits = view.awaits_data_acceptance(self.shared.node);
         if std::mem::replace(&mut self.data_waited, waits) && !waits {
