@@ -41,9 +41,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("rpc.rs"), services.into_iter().map(rpc_module).collect::<String>())?;
     // BTreeMap: maps are printed in sorted key order.
     // Bytes: messages between members are forwarded unchanged, and records are sent as the store holds them.
-    let configured = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
+    let builder = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
     // These requests carry secrets.
-    let configured = configured.skip_debug([
+    let builder = builder.skip_debug([
         ".jaco.v1.AddAlertTargetRequest",
         ".jaco.v1.AddCertificateRequest",
         ".jaco.v1.SetSettingsRequest",
@@ -57,8 +57,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.SandboxTokens",
         ".jaco.v1.SandboxVariables",
     ]);
-    let configured = configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
-    configured.compile_fds(descriptors)?;
+    let builder = builder.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
+    builder.compile_fds(descriptors)?;
     Ok(())
 }
 

@@ -25,12 +25,12 @@ impl Bundle {
 
     /// Adds a file. Some file names come from other nodes, so the path is sanitized to prevent path traversal.
     pub fn add(&mut self, path: &str, data: &[u8]) -> Result<(), UserError> {
-        let safe: Vec<String> = path.split('/').map(sanitize).filter(|part| !part.is_empty()).collect();
+        let components: Vec<String> = path.split('/').map(sanitize).filter(|part| !part.is_empty()).collect();
         let mut header = Header::new_gnu();
         header.set_size(data.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(self.modified);
-        let path = format!("{}/{}", self.directory, safe.join("/"));
+        let path = format!("{}/{}", self.directory, components.join("/"));
         self.archive.append_data(&mut header, path, data).map_err(|error| archive_error(&error))
     }
 

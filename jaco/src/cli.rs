@@ -176,8 +176,8 @@ pub enum ParseExit {
 /// Returns the complete command-line definition, for parsing, help and completion.
 pub fn definition() -> clap::Command {
     // `-h` omits the global options, so that a command's own options fit in a small window. `--help` lists all options.
-    let brief = |argument: Arg| if argument.is_global_set() { argument.hide_short_help(true) } else { argument };
-    let command = name_completion::complete(Cli::command()).max_term_width(80).mut_args(brief);
+    let hide_global = |argument: Arg| if argument.is_global_set() { argument.hide_short_help(true) } else { argument };
+    let command = name_completion::complete(Cli::command()).max_term_width(80).mut_args(hide_global);
     let overview = overview::text(&command);
     command.override_help(overview)
 }
@@ -218,16 +218,16 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseExit> {
 /// terminal the help is rendered unwrapped and then wrapped by `Screen`.
 fn help(parsed_help: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
     let Some(screen) = screen else { return parsed_help.render().to_string() };
-    let unbroken = definition().term_width(0).try_get_matches_from(words).err();
-    screen.wrap(&unbroken.as_ref().unwrap_or(parsed_help).render().to_string())
+    let unwrapped = definition().term_width(0).try_get_matches_from(words).err();
+    screen.wrap(&unwrapped.as_ref().unwrap_or(parsed_help).render().to_string())
 }
 
 /// Rewrites `jaco help apply` as `jaco apply -h`.
 fn brief_help(arguments: &[OsString]) -> Vec<OsString> {
     match arguments {
-        [program, help, command @ ..] if help == "help" && !command.is_empty() => {
+        [executable, help, command @ ..] if help == "help" && !command.is_empty() => {
             let command = command.iter().cloned();
-            std::iter::once(program.clone()).chain(command).chain(["-h".into()]).collect()
+            std::iter::once(executable.clone()).chain(command).chain(["-h".into()]).collect()
         }
         _ => arguments.to_vec(),
     }

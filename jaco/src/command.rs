@@ -119,8 +119,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Backup(arguments) => backup::run(arguments, invocation).await,
         Command::Restore(arguments) => restore::run(arguments, invocation).await,
         Command::SelfUpgrade(arguments) => self_upgrade::run(arguments, invocation).await,
-        Command::UpgradeHelper => self_upgrade::as_helper(invocation).await,
-        Command::UpgradeRestart => self_upgrade::after_package(invocation).await,
+        Command::UpgradeHelper => self_upgrade::run_helper(invocation).await,
+        Command::UpgradeRestart => self_upgrade::restart_after_package(invocation).await,
         Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local_error)?),
         Command::Validate(arguments) => validate::run(arguments, invocation),
         Command::Debug(arguments) => debug::run(arguments, invocation).await,
@@ -154,11 +154,11 @@ async fn wait_and_show<V: Printable>(
     view: impl FnOnce(Outcome) -> Result<V, UserError>,
 ) -> Result<(), Failure> {
     let mut progress = Progress::new(invocation);
-    let waited = until_running(client, target, deadline, &mut progress).await;
-    if let Some(outcome) = outcome(&waited) {
+    let result = until_running(client, target, deadline, &mut progress).await;
+    if let Some(outcome) = outcome(&result) {
         invocation.printer().show(&view(outcome)?)?;
     }
-    Ok(waited?)
+    Ok(result?)
 }
 
 /// A deployment or one of its services. An empty `service` means the whole deployment.

@@ -22,15 +22,15 @@ pub struct Countdown {
 
 impl Countdown {
     /// Prints the data loss warnings. On a terminal, then counts down so that the user can press Ctrl-C.
-    pub async fn warn_and_wait(self, losses: &[String], invocation: &Invocation<'_>) {
-        losses.iter().for_each(|loss| invocation.warn(loss));
-        if self.yes || losses.is_empty() || !io::stderr().is_terminal() || !invocation.is_text_output() {
+    pub async fn warn_and_wait(self, warnings: &[String], invocation: &Invocation<'_>) {
+        warnings.iter().for_each(|warning| invocation.warn(warning));
+        if self.yes || warnings.is_empty() || !io::stderr().is_terminal() || !invocation.is_text_output() {
             return;
         }
         // A failed write to the terminal must not fail the command.
         prompt("Press Ctrl-C to cancel; --yes skips this wait:").ok();
-        for left in (1..=COUNTDOWN_SECONDS).rev() {
-            prompt(&left.to_string()).ok();
+        for seconds_left in (1..=COUNTDOWN_SECONDS).rev() {
+            prompt(&seconds_left.to_string()).ok();
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         write_stderr_verbatim("");

@@ -20,7 +20,7 @@ use crate::private_file;
 
 mod pending;
 
-pub use pending::{PendingContext, Signed};
+pub use pending::{IssuedCertificates, PendingContext};
 
 /// The contents of the clusters file.
 #[derive(Default, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub struct Context {
 
 impl Context {
     /// Returns the credential type: `certificate`, `token` or `none`. If both are set, the certificate is used.
-    pub fn login(&self) -> &'static str {
+    pub fn credential_type(&self) -> &'static str {
         match (&self.client_cert_path, &self.token) {
             (Some(_), _) => "certificate",
             (None, Some(_)) => "token",
@@ -76,7 +76,7 @@ impl Context {
     }
 
     /// Returns the servers and credentials as connection settings.
-    pub fn choice(&self) -> RemoteOptions {
+    pub fn remote_options(&self) -> RemoteOptions {
         RemoteOptions {
             servers: self.server_addrs.join(","),
             server_name: self.server_name.clone(),
@@ -101,14 +101,14 @@ impl Context {
 
     /// Replaces a removed node's address with those of all other nodes, so that the context keeps working even if it
     /// listed only the removed node.
-    pub fn replace_node(&mut self, removed: &str, others: Vec<String>) {
+    pub fn replace_node(&mut self, removed: &str, remaining: Vec<String>) {
         self.server_addrs.retain(|address| address != removed);
         if self.server_name.is_some() && !self.server_addrs.is_empty() {
             // `server_name` applies to the remaining addresses. The other nodes' certificates have different names.
             return;
         }
         self.server_name = None;
-        for address in others {
+        for address in remaining {
             if !self.server_addrs.contains(&address) {
                 self.server_addrs.push(address);
             }
@@ -143,8 +143,8 @@ pub struct ContextFile {
 
 /// Returns whether `name` is a valid context name. It is also used as the name of the context's certificate directory.
 pub fn is_valid_name(name: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    (1..=64).contains(&name.len()) && !name.starts_with('.') && name.chars().all(good)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    (1..=64).contains(&name.len()) && !name.starts_with('.') && name.chars().all(is_allowed)
 }
 
 impl Clusters {

@@ -35,30 +35,30 @@ pub struct FullScreen {
 
 impl FullScreen {
     /// Takes over the terminal of standard output.
-    pub fn take() -> io::Result<FullScreen> {
+    pub fn enter() -> io::Result<FullScreen> {
         let keyboard = match io::stdin().is_terminal() {
             true => Some((Receiver::from_file_unchecked(open_keyboard()?)?, tcgetattr(io::stdin())?)),
             false => None,
         };
-        let taken = FullScreen { keyboard, is_active: Arc::new(AtomicBool::new(true)) };
-        let before = taken.before().cloned();
-        let is_active = Arc::clone(&taken.is_active);
+        let full_screen = FullScreen { keyboard, is_active: Arc::new(AtomicBool::new(true)) };
+        let original_settings = full_screen.original_settings().cloned();
+        let is_active = Arc::clone(&full_screen.is_active);
         // Restore the terminal before a panic prints its message, which would otherwise vanish with the alternate
         // screen.
-        let report = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            restore(before.as_ref(), &is_active);
-            report(info);
+            restore(original_settings.as_ref(), &is_active);
+            previous_hook(info);
         }));
-        if let Some(before) = taken.before() {
-            tcsetattr(io::stdin(), OptionalActions::Now, &cbreak_mode(before.clone()))?;
+        if let Some(original_settings) = full_screen.original_settings() {
+            tcsetattr(io::stdin(), OptionalActions::Now, &cbreak_mode(original_settings.clone()))?;
         }
-        taken.draw(ENTER_SEQUENCE)?;
-        Ok(taken)
+        full_screen.draw(ENTER_SEQUENCE)?;
+        Ok(full_screen)
     }
 
-    fn before(&self) -> Option<&Termios> {
-        self.keyboard.as_ref().map(|(_, before)| before)
+    fn original_settings(&self) -> Option<&Termios> {
+        self.keyboard.as_ref().map(|(_, original_settings)| original_settings)
     }
 
     /// Writes a complete frame.
@@ -86,7 +86,7 @@ impl FullScreen {
 
 impl Drop for FullScreen {
     fn drop(&mut self) {
-        restore(self.before(), &self.is_active);
+        restore(self.original_settings(), &self.is_active);
     }
 }
 
@@ -113,12 +113,12 @@ fn cbreak_mode(mut settings: Termios) -> Termios {
 
 /// Restores the terminal. Errors are ignored, because they mean that the terminal was closed. Does not lock standard
 /// output, because a panicking thread may hold the lock.
-fn restore(before: Option<&Termios>, is_active: &AtomicBool) {
+fn restore(original_settings: Option<&Termios>, is_active: &AtomicBool) {
     if !is_active.swap(false, Ordering::Relaxed) {
         return;
     }
-    if let Some(before) = before {
-        tcsetattr(io::stdin(), OptionalActions::Now, before).ok();
+    if let Some(original_settings) = original_settings {
+        tcsetattr(io::stdin(), OptionalActions::Now, original_settings).ok();
     }
     rustix::io::write(io::stdout(), LEAVE_SEQUENCE.as_bytes()).ok();
 }

@@ -44,7 +44,7 @@ impl<'a> Invocation<'a> {
     /// input. Call it before the runtime installs its SIGINT handler, or Ctrl-C would not work during that wait.
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
         let other_lines = OtherLines::default();
-        start_log(log_level(global, environment)?, other_lines.clone());
+        init_logging(log_level(global, environment)?, other_lines.clone());
         let token = transport::given_token(global)?;
         Ok(Invocation {
             global,
@@ -85,36 +85,39 @@ impl<'a> Invocation<'a> {
     /// Connects to the daemon selected by the flags, the environment and the clusters file. Fails if connecting takes
     /// longer than `--timeout`.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        let choice = transport::choice(self.global, self.token.as_ref(), self.environment)?;
-        self.warn_about_expiry(&choice);
-        let endpoint = Endpoint::from_options(&choice)?;
-        let shown = endpoint.to_string();
+        let options = transport::endpoint_options(self.global, self.token.as_ref(), self.environment)?;
+        self.warn_about_expiry(&options);
+        let endpoint = Endpoint::from_options(&options)?;
+        let endpoint_name = endpoint.to_string();
         let deadline = self.deadline_if_given();
         let connected = deadline.limit(Client::connect(endpoint)).await.ok_or_else(|| {
-            let after = duration(deadline.length());
-            UserError::new(ErrorCode::Unreachable, format!("connecting to {shown} timed out after {after} (--timeout)"))
+            let after = duration(deadline.timeout());
+            UserError::new(
+                ErrorCode::Unreachable,
+                format!("connecting to {endpoint_name} timed out after {after} (--timeout)"),
+            )
         })?;
         Ok(connected?.with_staleness(self.staleness.clone()))
     }
 
     /// Returns whether commands go to the local daemon's control socket.
     pub fn is_local(&self) -> bool {
-        let choice = transport::choice(self.global, self.token.as_ref(), self.environment);
-        choice.is_ok_and(|choice| choice.remote.is_none())
+        let options = transport::endpoint_options(self.global, self.token.as_ref(), self.environment);
+        options.is_ok_and(|options| options.remote.is_none())
     }
 
     /// Warns if the client certificate has expired or expires soon, because servers reject an expired one without
     /// giving a reason.
-    fn warn_about_expiry(&self, choice: &EndpointOptions) {
-        let file = choice.remote.as_ref().and_then(|remote| remote.certificate.as_ref()).map(|(file, _)| file);
+    fn warn_about_expiry(&self, options: &EndpointOptions) {
+        let file = options.remote.as_ref().and_then(|remote| remote.certificate.as_ref()).map(|(file, _)| file);
         let text = file.and_then(|file| std::fs::read_to_string(file).ok());
         let Some(certificate) = text.and_then(|text| ClientCertificate::read(&text)) else { return };
-        let end = SystemTime::UNIX_EPOCH + Duration::from_millis(certificate.not_after_ms);
-        let left = end.duration_since(SystemTime::now()).ok();
-        if left.is_some_and(|left| left > EXPIRY_WARNING_PERIOD) {
+        let expires_at = SystemTime::UNIX_EPOCH + Duration::from_millis(certificate.not_after_ms);
+        let remaining_time = expires_at.duration_since(SystemTime::now()).ok();
+        if remaining_time.is_some_and(|remaining_time| remaining_time > EXPIRY_WARNING_PERIOD) {
             return;
         }
-        let verb = if left.is_some() { "expires" } else { "expired" };
+        let verb = if remaining_time.is_some() { "expires" } else { "expired" };
         let identity = certificate.identity;
         self.warn(&format!(
             "the client certificate for {identity} {verb} on {}; an admin can issue a new one with `jaco token \
@@ -170,11 +173,11 @@ impl<'a> Invocation<'a> {
     }
 
     /// Replaces a removed node with all other nodes in the active context, which may have listed only the removed one.
-    pub fn replace_node_in_context(&self, removed: &str, others: Vec<String>) -> Result<(), Failure> {
-        let Some(mut used) = transport::context_in_use(self.global, self.environment)? else { return Ok(()) };
-        if let Some(context) = used.clusters.find_mut(&used.name) {
-            context.replace_node(removed, others);
-            used.clusters.write(&used.path)?;
+    pub fn replace_node_in_context(&self, removed: &str, remaining: Vec<String>) -> Result<(), Failure> {
+        let Some(mut in_use) = transport::context_in_use(self.global, self.environment)? else { return Ok(()) };
+        if let Some(context) = in_use.clusters.find_mut(&in_use.name) {
+            context.replace_node(removed, remaining);
+            in_use.clusters.write(&in_use.path)?;
         }
         Ok(())
     }
@@ -182,10 +185,10 @@ impl<'a> Invocation<'a> {
     /// Adds newly joined nodes to the active context, so that it keeps working when its first server is down. Write
     /// errors are ignored, because the command itself is read-only.
     pub fn add_nodes_to_context(&self, nodes: &[jaco_proto::v1::NodeInfo]) {
-        let Ok(Some(mut used)) = transport::context_in_use(self.global, self.environment) else { return };
+        let Ok(Some(mut in_use)) = transport::context_in_use(self.global, self.environment) else { return };
         let addresses = Vec::from_iter(nodes.iter().map(|node| node.grpc_address.as_str()));
-        if used.clusters.find_mut(&used.name).is_some_and(|context| context.add_nodes(&addresses)) {
-            let _read_only = used.clusters.write(&used.path);
+        if in_use.clusters.find_mut(&in_use.name).is_some_and(|context| context.add_nodes(&addresses)) {
+            let _ignored = in_use.clusters.write(&in_use.path);
         }
     }
 
@@ -283,16 +286,16 @@ pub fn parse_level(word: &str) -> Option<Level> {
 
 /// Initializes logging to standard error. Libraries log only warnings and errors at any level, because their other
 /// messages do not help users.
-fn start_log(level: Level, other_lines: OtherLines) {
-    let ours = ["jaco", "jaco_client", "jaco_manifest", "jaco_identity"].map(|target| (target, level));
-    let wanted = Targets::new().with_default(level.min(Level::WARN)).with_targets(ours);
+fn init_logging(level: Level, other_lines: OtherLines) {
+    let jaco_targets = ["jaco", "jaco_client", "jaco_manifest", "jaco_identity"].map(|target| (target, level));
+    let filter = Targets::new().with_default(level.min(Level::WARN)).with_targets(jaco_targets);
     let writer = move || {
         other_lines.mark();
         io::stderr()
     };
-    let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
+    let log_layer = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
     // This fails only if logging is already initialized, in which case the existing logger is used.
-    tracing_subscriber::registry().with(lines.with_filter(wanted)).try_init().ok();
+    tracing_subscriber::registry().with(log_layer.with_filter(filter)).try_init().ok();
 }
 
 #[cfg(test)]
@@ -302,7 +305,7 @@ mod tests {
 
     fn global(arguments: &[&str]) -> Global {
         let words: Vec<_> = ["jaco", "version"].iter().chain(arguments).map(Into::into).collect();
-        cli::parse(&words).map(|cli| cli.global).unwrap_or_else(|end| panic!("{end:?}"))
+        cli::parse(&words).map(|cli| cli.global).unwrap_or_else(|expires_at| panic!("{expires_at:?}"))
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub async fn show<T>(
 ) -> Result<(), Failure> {
     let mut resized = listen(SignalKind::window_change())?;
     let mut termination_signals = TerminationSignals::new()?;
-    let terminal = FullScreen::take()?;
+    let terminal = FullScreen::enter()?;
     let mut pager = Pager::default();
     loop {
         let Some(screen) = stdout_screen() else { return Ok(()) };

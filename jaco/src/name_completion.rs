@@ -79,10 +79,11 @@ fn candidates(kinds: &[Kind]) -> Vec<CompletionCandidate> {
 
 async fn query_names(kinds: &[Kind]) -> Result<Vec<String>, UserError> {
     let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let global = global_of(std::env::args_os().skip_while(|word| word != "--").skip(1));
+    let global = parse_global_options(std::env::args_os().skip_while(|word| word != "--").skip(1));
     let token = transport::given_token(&global)?;
     let client =
-        Client::connect(Endpoint::from_options(&transport::choice(&global, token.as_ref(), &environment)?)?).await?;
+        Client::connect(Endpoint::from_options(&transport::endpoint_options(&global, token.as_ref(), &environment)?)?)
+            .await?;
     let deadline = Deadline::after(QUERY_TIMEOUT);
     let mut names = Vec::new();
     for kind in kinds {
@@ -114,7 +115,7 @@ async fn query_names(kinds: &[Kind]) -> Result<Vec<String>, UserError> {
 const CLUSTER_OPTIONS: [&str; 7] =
     ["--context", "--server", "--server-name", "--token-file", "--ca-cert", "--ca-fingerprint", "--socket"];
 
-fn global_of(words: impl Iterator<Item = OsString>) -> Global {
+fn parse_global_options(words: impl Iterator<Item = OsString>) -> Global {
     let mut kept = vec![OsString::from("jaco")];
     let mut words = words.peekable();
     while let Some(word) = words.next() {
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn an_unfinished_line_selects_the_cluster() {
-        let global = |line: &str| global_of(line.split_whitespace().map(OsString::from));
+        let global = |line: &str| parse_global_options(line.split_whitespace().map(OsString::from));
         let meant = global("jaco logs --context prod --tail -f --ca-cert=/ca sh");
         assert_eq!((meant.context.as_deref(), meant.ca_cert.as_deref()), (Some("prod"), Some("/ca")));
         assert!(global("jaco --token-file - logs").token_file.is_none());

@@ -40,9 +40,9 @@ pub fn keys(bytes: &[u8]) -> Vec<Key> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest: &str = &text;
     let mut keys = Vec::new();
-    while let Some(first) = rest.chars().next() {
+    while let Some(start) = rest.chars().next() {
         let known = SEQUENCES.iter().find_map(|(sequence, key)| Some((rest.strip_prefix(sequence)?, *key)));
-        let (after, key) = match (known, first) {
+        let (after, key) = match (known, start) {
             (Some((after, key)), _) => (after, Some(key)),
             (None, '\x1b') => match rest.strip_prefix("\x1b[").or_else(|| rest.strip_prefix("\x1bO")) {
                 // An unknown sequence ends with its first letter or `~`.
@@ -80,7 +80,7 @@ const MAX_FILTER_BYTES: usize = 60;
 #[derive(Debug, Default)]
 pub struct Pager {
     /// The first line shown.
-    first: usize,
+    start: usize,
     filter: String,
     /// Whether the user is typing the filter.
     is_typing: bool,
@@ -102,12 +102,12 @@ impl Pager {
         match key {
             Key::Letter('q') => return KeyAction::Quit,
             Key::Letter('/') => (self.is_typing, self.filter) = (true, String::new()),
-            Key::Up | Key::Letter('k') => self.first = self.first.saturating_sub(1),
-            Key::Down | Key::Letter('j') => self.first = self.first.saturating_add(1),
-            Key::PageUp => self.first = self.first.saturating_sub(page),
-            Key::PageDown | Key::Letter(' ') => self.first = self.first.saturating_add(page),
-            Key::Home | Key::Letter('g') => self.first = 0,
-            Key::End | Key::Letter('G') => self.first = usize::MAX,
+            Key::Up | Key::Letter('k') => self.start = self.start.saturating_sub(1),
+            Key::Down | Key::Letter('j') => self.start = self.start.saturating_add(1),
+            Key::PageUp => self.start = self.start.saturating_sub(page),
+            Key::PageDown | Key::Letter(' ') => self.start = self.start.saturating_add(page),
+            Key::Home | Key::Letter('g') => self.start = 0,
+            Key::End | Key::Letter('G') => self.start = usize::MAX,
             Key::Escape => self.filter.clear(),
             Key::Enter | Key::Backspace | Key::Letter(_) => {}
         }
@@ -122,16 +122,16 @@ impl Pager {
             Key::Letter(letter) if self.filter.len() < MAX_FILTER_BYTES => self.filter.push(letter),
             Key::Letter(_) | Key::Up | Key::Down | Key::PageUp | Key::PageDown | Key::Home | Key::End => {}
         }
-        self.first = 0;
+        self.start = 0;
     }
 
     /// Renders the whole screen: the visible part of the text, and a footer with the notice or the key bindings.
     pub fn draw(&mut self, text: &str, notice: Option<&str>, screen: &Screen) -> String {
         let lines: Vec<String> = text.lines().flat_map(|line| fit_to_width(line, screen.columns)).collect();
         let visible_rows = screen.rows.saturating_sub(1);
-        self.first = self.first.min(lines.len().saturating_sub(visible_rows));
+        self.start = self.start.min(lines.len().saturating_sub(visible_rows));
         let mut frame = "\x1b[H".to_owned();
-        for line in lines.iter().skip(self.first).take(visible_rows) {
+        for line in lines.iter().skip(self.start).take(visible_rows) {
             frame += &format!("{line}\x1b[K\n");
         }
         let footer = truncate_str(&self.footer(notice, visible_rows, lines.len()), screen.columns, "…").into_owned();
@@ -146,9 +146,9 @@ impl Pager {
             return format!(" {notice} ");
         }
         let filter = if self.filter.is_empty() { "/ filter".to_owned() } else { format!("/ filter: {}", self.filter) };
-        let last = self.first.saturating_add(visible_rows).min(lines);
+        let last = self.start.saturating_add(visible_rows).min(lines);
         let position =
-            if lines > visible_rows { format!("   {}-{last} of {lines}", self.first + 1) } else { String::new() };
+            if lines > visible_rows { format!("   {}-{last} of {lines}", self.start + 1) } else { String::new() };
         format!(" q quit   j k ↓ ↑ PgDn PgUp scroll   {filter}{position} ")
     }
 }
@@ -234,8 +234,8 @@ mod tests {
             (Key::Home, "line 1"),
             (Key::Up, "line 1"),
         ];
-        for (key, first) in steps {
-            assert_eq!(shown(&mut pager, key), first, "{key:?}");
+        for (key, start) in steps {
+            assert_eq!(shown(&mut pager, key), start, "{key:?}");
         }
         assert_eq!(pager.press(Key::Letter('q'), 24), KeyAction::Quit);
     }

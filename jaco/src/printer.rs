@@ -146,7 +146,7 @@ fn with_stale<V: Printable, E: std::fmt::Display>(
     let marked = stale.then(|| marked(&Marked { view, stale })).and_then(Result::ok);
     let mut text = match marked {
         Some(text) => text,
-        None => plain(view).map_err(|error| unprintable(&error))?,
+        None => plain(view).map_err(|error| serialization_error(&error))?,
     };
     if !text.ends_with('\n') {
         text.push('\n');
@@ -166,7 +166,7 @@ fn yaml<V: Printable>(view: &V, stale: bool) -> Result<String, Failure> {
     with_stale(view, stale, |view| serde_saphyr::to_string(view), |view| serde_saphyr::to_string(view))
 }
 
-fn unprintable(error: &dyn std::fmt::Display) -> Failure {
+fn serialization_error(error: &dyn std::fmt::Display) -> Failure {
     jaco_types::UserError::internal("cannot print the result in this format", error).into()
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 pub use self::meter::Meter;
 use crate::invocation::Invocation;
-use crate::terminal::{Redrawn, Screen, Tone, stderr_screen, write_stderr, write_stderr_verbatim};
+use crate::terminal::{RedrawRegion, Screen, Tone, stderr_screen, write_stderr, write_stderr_verbatim};
 use crate::text::{age, natural, one_line};
 
 /// The state of a replica's step. Lines are sorted in this order.
@@ -50,12 +50,12 @@ impl Step {
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        let (mark, tone) = match self.state {
+        let (symbol, tone) = match self.state {
             StepState::Failed => ("✗", Tone::Bad),
             StepState::Working => ("…", Tone::Waiting),
             StepState::Done => ("✓", Tone::Good),
         };
-        screen.wrap(&format!("{} {}", screen.paint(tone, mark), one_line(&format!("{} {}", self.id, self.text()))))
+        screen.wrap(&format!("{} {}", screen.paint(tone, symbol), one_line(&format!("{} {}", self.id, self.text()))))
     }
 }
 
@@ -70,7 +70,7 @@ enum Output {
     /// The last text written for each replica, keyed by replica ID.
     Pipe(BTreeMap<String, String>),
     /// The rows that the next update replaces.
-    Terminal(Redrawn),
+    Terminal(RedrawRegion),
 }
 
 impl Progress {
@@ -78,7 +78,7 @@ impl Progress {
     pub fn new(invocation: &Invocation<'_>) -> Self {
         let output = match stderr_screen() {
             _ if !invocation.shows_notes() => Output::Hidden,
-            Some(screen) if screen.can_redraw => Output::Terminal(Redrawn::new(invocation.other_lines())),
+            Some(screen) if screen.can_redraw => Output::Terminal(RedrawRegion::new(invocation.other_lines())),
             Some(_) | None => Output::Pipe(BTreeMap::new()),
         };
         Progress { output, started_at: Instant::now() }
@@ -100,20 +100,20 @@ impl Progress {
         match &mut self.output {
             Output::Hidden => {}
             Output::Pipe(written) => changes(written, steps).iter().for_each(|line| write_stderr(line)),
-            Output::Terminal(drawn) => {
+            Output::Terminal(region) => {
                 let Some(screen) = stderr_screen() else { return };
-                drawn.draw(&block(steps, &age(self.started_at.elapsed()), &screen).join("\n"), &screen);
+                region.draw(&terminal_lines(steps, &age(self.started_at.elapsed()), &screen).join("\n"), &screen);
             }
         }
     }
 
     /// Prints a message that later updates do not overwrite.
     pub fn print(&mut self, text: &str) {
-        self.explain(&wrapped(text, stderr_screen().as_ref()));
+        self.print_verbatim(&wrapped(text, stderr_screen().as_ref()));
     }
 
     /// Like [`Self::print`], but for preformatted text that includes container output.
-    pub fn explain(&mut self, text: &str) {
+    pub fn print_verbatim(&mut self, text: &str) {
         if !matches!(self.output, Output::Hidden) && !text.is_empty() {
             write_stderr_verbatim(text);
             self.keep_lines();
@@ -122,22 +122,22 @@ impl Progress {
 
     /// Prints a message above the steps, which the next update redraws.
     pub fn print_above(&mut self, text: &str) {
-        self.output_above(&wrapped(text, stderr_screen().as_ref()));
+        self.print_verbatim_above(&wrapped(text, stderr_screen().as_ref()));
     }
 
     /// Like [`Self::print_above`], but for a line of container output, which is not wrapped.
-    pub fn output_above(&mut self, line: &str) {
+    pub fn print_verbatim_above(&mut self, line: &str) {
         match &mut self.output {
             Output::Hidden => {}
             Output::Pipe(_) => write_stderr_verbatim(line),
-            Output::Terminal(drawn) => drawn.replace_permanently(line),
+            Output::Terminal(region) => region.replace_permanently(line),
         }
     }
 
     /// Keeps the current lines. Other text was written below them, so the next update must not overwrite them.
     fn keep_lines(&mut self) {
-        if let Output::Terminal(drawn) = &mut self.output {
-            drawn.keep();
+        if let Output::Terminal(region) = &mut self.output {
+            region.keep();
         }
     }
 }
@@ -163,7 +163,7 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
 
 /// Returns the lines for a terminal, with failures first. They are limited to the terminal height, because rows that
 /// have scrolled off cannot be redrawn.
-fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
+fn terminal_lines(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
     let mut steps: Vec<&Step> = steps.iter().collect();
     steps.sort_by(|a, b| a.state.cmp(&b.state).then_with(|| natural(&a.id, &b.id)));
     let done = steps.iter().filter(|step| step.state == StepState::Done).count();
@@ -215,13 +215,13 @@ mod tests {
             (0..40).map(|index| step(&format!("web-{index}"), "running", StepState::Done)).collect();
         steps.push(step("web-40", &"no such image ".repeat(20), StepState::Failed));
         steps.push(step("web-41", "starting", StepState::Working));
-        let lines = block(&steps, "12s", &Screen::plain(80, 24));
+        let lines = terminal_lines(&steps, "12s", &Screen::plain(80, 24));
         assert_eq!(lines.len(), 23);
         assert_eq!(lines[..4].join(" ").matches("image").count(), 20, "the reason is whole");
         assert!(lines.iter().all(|line| console::measure_text_width(line) <= 80), "{lines:?}");
         assert!(lines[0].starts_with("✗ web-40 no such image"), "{lines:?}");
         assert_eq!(lines[4..7], ["… web-41 starting", "✓ web-0 running", "✓ web-1 running"]);
         assert_eq!(lines[22], "40 of 42 steps done after 12s, 23 not shown");
-        assert_eq!(block(&steps[..1], "1s", &Screen::plain(80, 1)).len(), 2);
+        assert_eq!(terminal_lines(&steps[..1], "1s", &Screen::plain(80, 1)).len(), 2);
     }
 }

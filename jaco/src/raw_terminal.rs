@@ -8,18 +8,18 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetat
 
 /// The terminal in raw mode. Dropping this restores its original settings.
 pub struct RawTerminal {
-    before: Termios,
+    original_settings: Termios,
 }
 
 impl RawTerminal {
     /// Switches standard input, which must be a terminal, to raw mode.
     pub fn begin() -> Result<RawTerminal, UserError> {
         let failed = |error| UserError::internal("cannot configure the terminal", error);
-        let before = tcgetattr(io::stdin()).map_err(failed)?;
-        let mut raw = before.clone();
+        let original_settings = tcgetattr(io::stdin()).map_err(failed)?;
+        let mut raw = original_settings.clone();
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(failed)?;
-        Ok(RawTerminal { before })
+        Ok(RawTerminal { original_settings })
     }
 }
 
@@ -27,7 +27,7 @@ impl Drop for RawTerminal {
     fn drop(&mut self) {
         // `Drain` waits until all output is written. Errors are ignored, because they mean that the terminal was
         // closed.
-        tcsetattr(io::stdin(), OptionalActions::Drain, &self.before).ok();
+        tcsetattr(io::stdin(), OptionalActions::Drain, &self.original_settings).ok();
     }
 }
 

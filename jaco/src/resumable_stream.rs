@@ -107,7 +107,7 @@ async fn reopen<R: Resumable>(
     cause: Option<UserError>,
     invocation: &Invocation<'_>,
 ) -> Result<Events<R::Message>, UserError> {
-    let end = Instant::now() + RECONNECT_TIMEOUT;
+    let retry_deadline = Instant::now() + RECONNECT_TIMEOUT;
     let mut warned = false;
     let warn_once = |warned: &mut bool, reason: &str| {
         if !std::mem::replace(warned, true) {
@@ -128,7 +128,7 @@ async fn reopen<R: Resumable>(
             // A daemon that has just started may respond before it has loaded its state.
             Err(error) if is_transient(&error) || error.code == ErrorCode::ClusterUninitialized => {
                 warn_once(&mut warned, &error.message);
-                if Instant::now() >= end {
+                if Instant::now() >= retry_deadline {
                     return Err(error);
                 }
             }
@@ -140,9 +140,9 @@ async fn reopen<R: Resumable>(
 /// Returns whether an error is transient, so that the stream can be resumed: `unreachable`, `no_leader` (an election),
 /// or a transport failure without a JACO error code.
 pub fn is_transient(error: &UserError) -> bool {
-    let untyped = || error.details.get("reason").is_some_and(|reason| reason.starts_with("gRPC status"));
+    let is_transport_error = || error.details.get("reason").is_some_and(|reason| reason.starts_with("gRPC status"));
     matches!(error.code, ErrorCode::Unreachable | ErrorCode::NoLeader)
-        || (error.code == ErrorCode::Internal && untyped())
+        || (error.code == ErrorCode::Internal && is_transport_error())
 }
 
 /// Returns whether an error means that the deployment or service was deleted, which ends the stream successfully.
@@ -153,6 +153,6 @@ fn is_deleted(error: &UserError) -> bool {
 fn timeout_error<R: Resumable>(deadline: Deadline) -> UserError {
     UserError::new(
         ErrorCode::WaitTimeout,
-        format!("{} timed out after {}; use --timeout to wait longer", R::NAME, duration(deadline.length())),
+        format!("{} timed out after {}; use --timeout to wait longer", R::NAME, duration(deadline.timeout())),
     )
 }

@@ -22,13 +22,13 @@ struct Newest {
 
 /// Tracks which log lines were printed.
 #[derive(Default)]
-pub struct Printed {
+pub struct PrintedLines {
     printed: BTreeMap<String, Newest>,
     /// For each replica, the printed lines that a resumed stream will send again.
     repeated: BTreeMap<String, Newest>,
 }
 
-impl Printed {
+impl PrintedLines {
     pub fn is_empty(&self) -> bool {
         self.printed.is_empty()
     }
@@ -63,7 +63,7 @@ impl Printed {
 /// line.
 #[derive(Default)]
 pub struct RunLog {
-    printed: Printed,
+    printed: PrintedLines,
     /// The start time of each run's last complete read.
     read_at: BTreeMap<String, Instant>,
     finished: BTreeSet<String>,
@@ -93,7 +93,7 @@ impl RunLog {
             ..LogsRequest::default()
         };
         self.printed.expect_repeats();
-        let mut warned = None;
+        let mut daemon_warning = None;
         let problem = match client.logs(request, Deadline::after(READ_TIMEOUT)).await {
             Err(error) => error.message,
             Ok(mut stream) => loop {
@@ -104,11 +104,11 @@ impl RunLog {
                         Some(Event::Line(line)) if self.printed.is_new(&line) => print(line)?,
                         // Keep reading: if a node is down, the daemon sends its lines from the replicated copy after
                         // this warning.
-                        Some(Event::Warning(warning)) => warned = Some(warning.message),
+                        Some(Event::Warning(warning)) => daemon_warning = Some(warning.message),
                         Some(Event::Line(_) | Event::Lines(_)) | None => {}
                     },
                     Some(Ok(None)) => {
-                        if let Some(warning) = warned {
+                        if let Some(warning) = daemon_warning {
                             break warning;
                         }
                         self.read_at.insert(id.clone(), started_at);

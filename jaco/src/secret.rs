@@ -41,11 +41,11 @@ pub fn read_file(path: &Path) -> Result<String, UserError> {
 /// because users may pass the value itself there by mistake.
 pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) -> Result<Vec<u8>, UserError> {
     let file = file.filter(|file| file != Path::new("-"));
-    let is_typed = file.is_none() && io::IsTerminal::is_terminal(&io::stdin());
-    let cannot_hide = |error| UserError::internal("cannot disable terminal echo", error);
-    let _hidden = if is_typed { Some(HiddenInput::begin(prompt).map_err(cannot_hide)?) } else { None };
+    let is_interactive = file.is_none() && io::IsTerminal::is_terminal(&io::stdin());
+    let echo_error = |error| UserError::internal("cannot disable terminal echo", error);
+    let _hidden = if is_interactive { Some(HiddenInput::begin(prompt).map_err(echo_error)?) } else { None };
     let read = move || {
-        if is_typed {
+        if is_interactive {
             return first_line(io::stdin().lock()).map(String::into_bytes);
         }
         let input: Box<dyn Read> = match file {
@@ -76,11 +76,11 @@ struct HiddenInput(Termios);
 
 impl HiddenInput {
     fn begin(prompt: &str) -> io::Result<Self> {
-        let before = tcgetattr(io::stdin())?;
-        let mut hidden = before.clone();
+        let original_settings = tcgetattr(io::stdin())?;
+        let mut hidden = original_settings.clone();
         hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
-        let guard = HiddenInput(before);
+        let guard = HiddenInput(original_settings);
         crate::terminal::prompt(&format!("{prompt}:")).map(|()| guard)
     }
 }

@@ -23,7 +23,7 @@ pub struct StatusStream<'a> {
     stream: Option<Events<StatusResponse>>,
     has_started: bool,
     /// When the daemon stopped responding.
-    lost_at: Option<Instant>,
+    disconnected_at: Option<Instant>,
     /// Whether the node closed the watch because it lost quorum, and still has none.
     has_lost_quorum: bool,
     tolerates_quorum_loss: bool,
@@ -39,7 +39,7 @@ impl<'a> StatusStream<'a> {
             request,
             stream: None,
             has_started: false,
-            lost_at: None,
+            disconnected_at: None,
             has_lost_quorum: false,
             tolerates_quorum_loss: false,
             connected,
@@ -70,16 +70,16 @@ impl<'a> StatusStream<'a> {
     pub async fn next(&mut self, tick: Option<Duration>) -> Result<StatusResponse, UserError> {
         loop {
             let response = match tick {
-                Some(tick) if self.has_started => match timeout(tick, self.change()).await {
+                Some(tick) if self.has_started => match timeout(tick, self.next_change()).await {
                     Ok(response) => response,
                     // Image pulls progress without a state change.
                     Err(_) => self.read().await,
                 },
-                Some(_) | None => self.change().await,
+                Some(_) | None => self.next_change().await,
             };
             match response {
                 Ok(status) => {
-                    (self.has_started, self.lost_at) = (true, None);
+                    (self.has_started, self.disconnected_at) = (true, None);
                     self.has_lost_quorum &= status.stale_ms.is_some();
                     self.connected.send_replace(true);
                     return Ok(status);
@@ -99,7 +99,7 @@ impl<'a> StatusStream<'a> {
         }
     }
 
-    async fn change(&mut self) -> Result<StatusResponse, UserError> {
+    async fn next_change(&mut self) -> Result<StatusResponse, UserError> {
         if self.has_lost_quorum {
             sleep(POLL_INTERVAL).await;
             return self.read().await;
@@ -117,8 +117,8 @@ impl<'a> StatusStream<'a> {
                 Err(error) => return Err(error),
             },
         };
-        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the watch");
-        let status = stream.next().await?.ok_or_else(ended)?;
+        let closed_error = || UserError::new(ErrorCode::Unreachable, "the daemon closed the watch");
+        let status = stream.next().await?.ok_or_else(closed_error)?;
         self.client.record_staleness(status.stale_ms);
         Ok(status)
     }
@@ -140,10 +140,10 @@ impl<'a> StatusStream<'a> {
     /// Records that the daemon is unreachable, and returns since when.
     fn on_disconnect(&mut self, error: &UserError) -> Instant {
         self.stream = None;
-        if self.lost_at.is_none() {
+        if self.disconnected_at.is_none() {
             self.connected.send_replace(false);
             tracing::warn!(reason = error.message, "lost the connection to the daemon; reconnecting");
         }
-        *self.lost_at.get_or_insert_with(Instant::now)
+        *self.disconnected_at.get_or_insert_with(Instant::now)
     }
 }

@@ -10,10 +10,10 @@ use tokio::process::Command;
 use crate::text::one_line;
 
 /// Returns the path of `jacod`: next to this binary if it is installed there, or else a name to look up in `PATH`.
-pub fn daemon() -> PathBuf {
+pub fn daemon_path() -> PathBuf {
     let name = "jacod";
-    match std::env::current_exe().map(|own| own.with_file_name(name)) {
-        Ok(beside) if beside.is_file() => beside,
+    match std::env::current_exe().map(|executable| executable.with_file_name(name)) {
+        Ok(sibling) if sibling.is_file() => sibling,
         Ok(_) | Err(_) => name.into(),
     }
 }

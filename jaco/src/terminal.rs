@@ -45,7 +45,7 @@ pub fn prompt(question: &str) -> io::Result<()> {
     io::stderr().write_all(format!("{} ", wrapped(question, stderr_screen().as_ref())).as_bytes())
 }
 
-/// Signals to a [`Redrawn`] that other lines were written below its rows. Clones share one flag.
+/// Signals to a [`RedrawRegion`] that other lines were written below its rows. Clones share one flag.
 #[derive(Debug, Clone, Default)]
 pub struct OtherLines(Arc<AtomicBool>);
 
@@ -63,16 +63,16 @@ impl OtherLines {
 
 /// The last rows of standard error, which newer text overwrites. Requires a terminal that supports cursor movement.
 #[derive(Debug)]
-pub struct Redrawn {
+pub struct RedrawRegion {
     rows: usize,
     other_lines: OtherLines,
 }
 
-impl Redrawn {
+impl RedrawRegion {
     /// Creates an empty region. Rows that are followed by `other_lines` are kept, because moving the cursor up would
     /// overwrite those lines.
     pub fn new(other_lines: &OtherLines) -> Self {
-        Redrawn { rows: 0, other_lines: other_lines.clone() }
+        RedrawRegion { rows: 0, other_lines: other_lines.clone() }
     }
 
     /// Replaces the rows with text that is formatted for `screen`.

@@ -143,7 +143,7 @@ impl Transfer {
             };
             let sent = tokio::select! {
                 biased;
-                ended = self.next() => return ended.map(drop),
+                result = self.next() => return result.map(drop),
                 sent = next => sent,
             };
             match sent {
@@ -160,7 +160,7 @@ impl Transfer {
             std::future::pending().await
         };
         tokio::select! {
-            ended = self.next() => ended.map(drop),
+            result = self.next() => result.map(drop),
             never = end => never,
         }
     }

@@ -50,7 +50,7 @@ pub struct ContextInUse {
 /// Selects the target from the flags, the environment, the current context or the default socket, in that order.
 /// `--server` takes precedence over `--context`, and both take precedence over `--socket`.
 fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserError> {
-    let named = |name: String| {
+    let context_target = |name: String| {
         let path = clusters_file(environment)?;
         Ok(Target::Context(ContextInUse { clusters: Clusters::read(&path)?, path, name }))
     };
@@ -58,7 +58,7 @@ fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserE
         return Ok(Target::Servers(servers.clone()));
     }
     if let Some(name) = &global.context {
-        return named(name.clone());
+        return context_target(name.clone());
     }
     if let Some(path) = &global.socket {
         return Ok(Target::Socket(Some(path.clone())));
@@ -67,7 +67,7 @@ fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserE
         return Ok(Target::Servers(servers));
     }
     if let Some(name) = environment("JACO_CONTEXT") {
-        return named(name);
+        return context_target(name);
     }
     if let Some(path) = environment("JACO_SOCKET") {
         return Ok(Target::Socket(Some(path.into())));
@@ -82,20 +82,20 @@ fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserE
 }
 
 /// Returns the daemon to connect to, and the credentials for it.
-pub fn choice(
+pub fn endpoint_options(
     global: &Global,
     token: Option<&Secret>,
     environment: Environment<'_>,
 ) -> Result<EndpointOptions, UserError> {
-    let own = match target(global, environment)? {
+    let base = match target(global, environment)? {
         Target::Servers(servers) => RemoteOptions { servers, ..RemoteOptions::default() },
-        Target::Context(context) => context.clusters.find(&context.name, &context.path)?.choice(),
+        Target::Context(context) => context.clusters.find(&context.name, &context.path)?.remote_options(),
         Target::Socket(socket) => {
             reject_token(token)?;
             return Ok(EndpointOptions { socket, remote: None });
         }
     };
-    Ok(EndpointOptions { remote: Some(complete(own, global, token, environment)), socket: None })
+    Ok(EndpointOptions { remote: Some(with_credentials(base, global, token, environment)), socket: None })
 }
 
 /// Returns the context that this command line uses, if any.
@@ -121,26 +121,26 @@ fn reject_token(token: Option<&Secret>) -> Result<(), UserError> {
 
 /// Fills in the credentials, CA and server name. Each comes from the command line, the context (`base`) or the
 /// environment, in that order.
-fn complete(
-    own: RemoteOptions,
+fn with_credentials(
+    base: RemoteOptions,
     global: &Global,
     token: Option<&Secret>,
     environment: Environment<'_>,
 ) -> RemoteOptions {
     let (certificate, token) = match token {
         Some(token) => (None, Some(token.reveal().to_owned())),
-        None if own.certificate.is_some() || own.token.is_some() => (own.certificate, own.token),
+        None if base.certificate.is_some() || base.token.is_some() => (base.certificate, base.token),
         None => (None, environment("JACO_TOKEN")),
     };
     let (ca_cert, ca_fingerprint) = if global.ca_cert.is_some() || global.ca_fingerprint.is_some() {
         (global.ca_cert.as_ref().map(PathBuf::from), global.ca_fingerprint.clone())
-    } else if own.ca_cert.is_some() {
-        (own.ca_cert, None)
+    } else if base.ca_cert.is_some() {
+        (base.ca_cert, None)
     } else {
         (environment("JACO_CA_CERT").map(PathBuf::from), environment("JACO_CA_FINGERPRINT"))
     };
-    let server_name = global.server_name.clone().or(own.server_name).or_else(|| environment("JACO_SERVER_NAME"));
-    RemoteOptions { servers: own.servers, server_name, token, ca_cert, ca_fingerprint, certificate }
+    let server_name = global.server_name.clone().or(base.server_name).or_else(|| environment("JACO_SERVER_NAME"));
+    RemoteOptions { servers: base.servers, server_name, token, ca_cert, ca_fingerprint, certificate }
 }
 
 #[cfg(test)]

@@ -76,9 +76,9 @@ impl Systemd for LocalHost<'_> {
 impl Daemon for LocalHost<'_> {
     async fn status(&self, limit: Duration) -> Result<(NodeStatusResponse, ClusterStatusResponse), UserError> {
         let client = self.0.connect_locally().await?;
-        let own = client.node_status(NodeStatusRequest::default(), Deadline::after(limit)).await?;
+        let local_node = client.node_status(NodeStatusRequest::default(), Deadline::after(limit)).await?;
         let cluster = client.cluster_status(ClusterStatusRequest {}, Deadline::after(limit)).await?;
-        Ok((own, cluster))
+        Ok((local_node, cluster))
     }
 
     async fn acquire_upgrade_lock(&self, id: u64, limit: Duration) -> Result<(), UserError> {

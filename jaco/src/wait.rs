@@ -68,9 +68,9 @@ struct Debouncer(Option<(Duration, Instant)>);
 impl Debouncer {
     /// Returns the state that applies at `now`, finalizing a provisional result whose duration has elapsed.
     fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
-        let held = self.0.take();
+        let previous = self.0.take();
         let WaitState::Provisional(time, result) = state else { return state };
-        let since = held.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
+        let since = previous.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
         self.0 = Some((time, since));
         if now - since >= time { *result } else { WaitState::Provisional(time, result) }
     }
@@ -118,14 +118,14 @@ fn steps(status: &StatusResponse, target: &Target) -> Result<Vec<Step>, UserErro
 }
 
 /// Returns whether the node has checked the replica since the change, and its container matches the new revision.
-fn is_new(replica: &Replica, target: &Target) -> bool {
+fn is_up_to_date(replica: &Replica, target: &Target) -> bool {
     replica.spec_current && replica.attempt >= target.attempt
 }
 
-fn aborted(target: &Target, why: &str) -> UserError {
+fn aborted(target: &Target, reason: &str) -> UserError {
     UserError::new(
         ErrorCode::RolloutAborted,
-        format!("revision {} of deployment {} did not become healthy: {why}", target.revision, target.deployment),
+        format!("revision {} of deployment {} did not become healthy: {reason}", target.revision, target.deployment),
     )
     .with("deployment", &target.deployment)
     .with("revision", target.revision)
@@ -145,7 +145,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let with_reason = |word: &str| if reason.is_empty() { word.to_owned() } else { format!("{word}: {reason}") };
     let failed = wire.has_permanent_problem && wire.attempt >= target.attempt;
     let has_old_container = wire.details.contains_key(OLD_CONTAINER_DETAIL);
-    let doing = match state {
+    let activity = match state {
         _ if failed => with_reason("failed"),
         ReplicaState::Running if wire.spec_current && wire.on_trial => with_reason("running, verifying health"),
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current && has_old_container => {
@@ -163,9 +163,9 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         ReplicaState::Failed => with_reason("failed"),
         ReplicaState::Stopped => return Ok(removal::step(wire)),
     };
-    let standing = match state {
+    let step_state = match state {
         ReplicaState::Running | ReplicaState::Completed
-            if is_new(wire, target) && !wire.on_trial && !has_old_container =>
+            if is_up_to_date(wire, target) && !wire.on_trial && !has_old_container =>
         {
             StepState::Done
         }
@@ -179,8 +179,8 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         | ReplicaState::Updating
         | ReplicaState::Stopped => StepState::Working,
     };
-    let measure = wire.pull.map(|pull| replica::Pull::from(pull).text());
-    Ok(Step { id: wire.id.clone(), activity: doing, detail: measure, error_detail: None, state: standing })
+    let pull_progress = wire.pull.map(|pull| replica::Pull::from(pull).text());
+    Ok(Step { id: wire.id.clone(), activity, detail: pull_progress, error_detail: None, state: step_state })
 }
 
 /// Returns the dependencies that a replica is waiting for.
@@ -208,7 +208,7 @@ pub async fn until_running(
     let mut debouncer = Debouncer::default();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
-            progress.explain(&explanation(&last)?);
+            progress.print_verbatim(&explanation(&last)?);
             return Err(timed_out(target, deadline, &steps(&last, target)?));
         };
         last = snapshot?;
@@ -224,16 +224,18 @@ pub async fn until_running(
                 let create_sandbox = async |request, limit| client.sandbox_create(request, limit).await;
                 let started =
                     Box::pin(templates::until_each_starts(create_sandbox, &last, target, deadline, progress)).await;
-                progress.print(&(notes + &kept_files(&last)));
+                progress.print(&(notes + &kept_files_notes(&last)));
                 return started;
             }
             WaitState::Aborted(error) => {
                 // The failed container of an aborted rollout is gone, but its last output was saved.
-                let kept = rollout::failed(&last, target).map(|rollout| explain::outputs(&rollout.details, "  "));
-                progress.explain(&kept.map_or_else(|| explanation(&last), Ok)?);
+                let retained = rollout::failed(&last, target).map(|rollout| explain::outputs(&rollout.details, "  "));
+                progress.print_verbatim(&retained.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
             }
-            WaitState::Leaving(left) if removal::is_held_by_dead_nodes(client, &left, progress).await => return Ok(()),
+            WaitState::Leaving(remaining) if removal::are_all_on_dead_nodes(client, &remaining, progress).await => {
+                return Ok(());
+            }
             WaitState::Leaving(_) | WaitState::Provisional(..) => tick = Some(LIVE_REFRESH_INTERVAL),
             WaitState::Waiting => {}
         }
@@ -250,7 +252,7 @@ async fn show_job_logs(
 ) -> bool {
     for (job, run) in rollout::runs(status, target) {
         let print = |line: jaco_proto::v1::LogLine| {
-            progress.output_above(&format!("{} | {}", job.name, crate::text::keep_only_colors(&line.line)));
+            progress.print_verbatim_above(&format!("{} | {}", job.name, crate::text::keep_only_colors(&line.line)));
             Ok::<(), std::convert::Infallible>(())
         };
         if let Ok(Some(warning)) = logs.read(client, job, run, print).await {
@@ -260,12 +262,14 @@ async fn show_job_logs(
     rollout::runs(status, target).next().is_some()
 }
 
-fn kept_files(status: &StatusResponse) -> String {
-    let kept = status
+fn kept_files_notes(status: &StatusResponse) -> String {
+    let retained = status
         .replicas
         .iter()
         .filter_map(|replica| Some((&replica.id, replica.details.get(jaco_types::KEPT_FILES_DETAIL)?)));
-    kept.map(|(id, files)| one_line(&format!("Note: {id} keeps the files that it modified: {files}")) + "\n").collect()
+    retained
+        .map(|(id, files)| one_line(&format!("Note: {id} keeps the files that it modified: {files}")) + "\n")
+        .collect()
 }
 
 /// Explains why replicas in a snapshot are not running.
@@ -276,8 +280,8 @@ fn explanation(status: &StatusResponse) -> Result<String, UserError> {
 
 /// Returns the timeout error, which lists what each replica is still waiting for.
 fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
-    let missing: Vec<&Step> = steps.iter().filter(|step| step.state != StepState::Done).collect();
-    let list = missing.iter().map(|step| format!("{} {}", step.id, step.text())).collect::<Vec<_>>().join("; ");
+    let unfinished: Vec<&Step> = steps.iter().filter(|step| step.state != StepState::Done).collect();
+    let list = unfinished.iter().map(|step| format!("{} {}", step.id, step.text())).collect::<Vec<_>>().join("; ");
     let list = if list.is_empty() { "its replicas have not been scheduled".to_owned() } else { list };
     let error = UserError::new(
         ErrorCode::WaitTimeout,
@@ -285,12 +289,12 @@ fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
             "revision {} of deployment {} is not running after {}; the update continues in the cluster: {list}",
             target.revision,
             target.deployment,
-            duration(deadline.length())
+            duration(deadline.timeout())
         ),
     )
     .with("deployment", &target.deployment)
     .with("revision", target.revision);
-    missing.iter().fold(error, |error, step| match &step.error_detail {
+    unfinished.iter().fold(error, |error, step| match &step.error_detail {
         Some((key, value)) => error.with(key, value),
         None => error.with(&step.id, step.text()),
     })

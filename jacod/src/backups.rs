@@ -9,7 +9,7 @@ use std::time::Duration;
 use jaco_backup::{Backups, ClusterFiles, HelperResources, IMAGES_DIR, Input, Launcher, STORE_FILE};
 use jaco_consensus::FEATURE_LEVEL;
 use jaco_controlplane::{
-    BackupOrigin, Encryption, Reader, blobs_to_back_up, dry_run_restore, images_to_back_up, write_backup,
+    BackupOrigin, Encryption, ReaderVersion, blobs_to_back_up, dry_run_restore, images_to_back_up, write_backup,
 };
 use jaco_identity::RecoveryKey;
 use jaco_image_store::Images;
@@ -45,17 +45,17 @@ pub(crate) fn spawn(supervisor: &Supervisor, backups: &Backups) {
 pub(crate) struct HelperContainers(pub(crate) Arc<Runtime>);
 
 impl Launcher for HelperContainers {
-    fn start(&self, needs: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)> {
-        let HelperResources { volumes, paths, new_directories, has_network } = needs;
+    fn start(&self, resources: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)> {
+        let HelperResources { volumes, paths, new_directories, has_network } = resources;
         let arguments = vec!["restic-helper".to_owned()];
-        Box::pin(self.0.start_tool(Tool { arguments, volumes, paths, new_directories, has_network }))
+        Box::pin(self.0.start_tool(Tool { arguments, volumes, paths, new_directories, uses_host_network: has_network }))
     }
 }
 
 pub(crate) struct LocalFiles {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) images: Arc<Images>,
-    pub(crate) sealing: Encryption,
+    pub(crate) encryption: Encryption,
     pub(crate) hostname: String,
 }
 
@@ -80,12 +80,12 @@ impl ClusterFiles for LocalFiles {
                 leader: self.hostname.clone(),
                 now_ms: SystemClock::new().now_ms(),
             };
-            let own_view = view.clone();
+            let owned_view = view.clone();
             let blobs = Arc::clone(&self.blobs);
-            let keyring = self.sealing.keyring(view)?;
+            let keyring = self.encryption.keyring(view)?;
             let mut file = BufWriter::new(File::create(dir.join(STORE_FILE)).map_err(cannot_write)?);
             let write = move || {
-                write_backup(&own_view, &origin, Some((blobs.disk(), &keyring)), &mut file).map_err(cannot_write)?;
+                write_backup(&owned_view, &origin, Some((blobs.disk(), &keyring)), &mut file).map_err(cannot_write)?;
                 file.flush().map_err(cannot_write)
             };
             tokio::task::spawn_blocking(write).await.map_err(cannot_write)??;
@@ -102,11 +102,11 @@ impl ClusterFiles for LocalFiles {
     fn test_restore<'a>(&'a self, dir: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()> {
         let file = dir.join(STORE_FILE);
         let data_dir = dir.join("rehearsal");
-        let rehearse = move || {
+        let dry_run = move || {
             std::fs::create_dir(&data_dir).map_err(cannot_write)?;
-            let reader = Reader { version: VERSION, feature_level: FEATURE_LEVEL };
+            let reader = ReaderVersion { version: VERSION, feature_level: FEATURE_LEVEL };
             dry_run_restore(File::open(file).map_err(cannot_write)?, reader, key.as_ref(), &data_dir).map(drop)
         };
-        Box::pin(async { tokio::task::spawn_blocking(rehearse).await.map_err(cannot_write)? })
+        Box::pin(async { tokio::task::spawn_blocking(dry_run).await.map_err(cannot_write)? })
     }
 }

@@ -28,15 +28,14 @@ impl IssuerNetwork for IssuerEnvironment {
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let view = self.store.view();
-            let others = nodes_to_confirm(&view, self.node).into_iter();
-            let others = join_all(others.map(|node| async {
+            let peers = nodes_to_confirm(&view, self.node).into_iter();
+            let peers = join_all(peers.map(|node| async {
                 let request = jaco_proto::v1::RoutesAppliedRequest { index };
                 if let Err(error) = self.client.request(node.id, &node.cluster_address, request, ROUTES_TIMEOUT).await {
                     tracing::info!(node = %node.hostname, %error, "a node did not confirm an ACME challenge");
                 }
             }));
-            let _in_time =
-                tokio::join!(others, tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)));
+            let _elapsed = tokio::join!(peers, tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)));
         })
     }
 

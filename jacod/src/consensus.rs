@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::node_address;
-use crate::node_record::own_record;
+use crate::node_record::local_node_record;
 
 /// This node's participation in its cluster's consensus.
 pub(crate) struct ClusterConsensus {
@@ -48,7 +48,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
     JoiningMachine {
         store: store.clone(),
         data_dir: config.data_dir.clone(),
-        node: own_record(config, store.node_id(), 0),
+        node: local_node_record(config, store.node_id(), 0),
         // A failure to read the routes is reported once the node is in its cluster.
         host_routes: jaco_network::host_routes(&cluster).unwrap_or_default(),
         cluster,
@@ -90,7 +90,7 @@ impl Consensus for ClusterConsensus {
         })
     }
 
-    fn own_address(&self) -> String {
+    fn local_address(&self) -> String {
         self.config.advertised(self.config.cluster_addr).to_string()
     }
 
@@ -112,11 +112,11 @@ impl Consensus for ClusterConsensus {
         let leadership = self.replicated_store.leadership();
         let now = self.sessions.now();
         let now_ms = self.clock.now_ms();
-        let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
+        let last_seen = |seen_at: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(seen_at)));
         let quorum = has_quorum(leadership, self.since_quorum_contact());
-        let mut sightings = self.replicated_store.self_check_findings();
-        let own = self.replicated_store.self_check().borrow().finding();
-        sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
+        let mut findings = self.replicated_store.self_check_findings();
+        let local_finding = self.replicated_store.self_check().borrow().finding();
+        findings.extend(local_finding.map(|finding| (self.replicated_store.node_id(), finding)));
         ConsensusStatus {
             // Report no leader without a quorum, even if Raft still has one.
             leader: if quorum { status.leader } else { None },
@@ -125,7 +125,7 @@ impl Consensus for ClusterConsensus {
             voters: status.voters,
             learners: status.learners,
             store: status.store,
-            sightings,
+            findings,
             last_seen_ms: self
                 .sessions
                 .reports()

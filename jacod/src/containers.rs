@@ -56,7 +56,7 @@ impl Containers for LocalContainers {
         Box::pin(async move {
             let usage = self.runtime.usage().await;
             let cpus = HostSampler::capacity().0 as f64 / 1e9;
-            let machine = usage.machine.as_ref().map(usage_to_wire);
+            let machine = usage.host.as_ref().map(usage_to_wire);
             v1::MeasureUsageResponse {
                 machine: machine.map(|usage| v1::Usage { processors_limit: cpus, ..usage }),
                 replicas: usage.replicas.iter().map(|(id, usage)| (id.to_string(), usage_to_wire(usage))).collect(),

@@ -16,14 +16,14 @@
 //! 3. [`tasks::basic`]: the store monitor, the metrics, the node port, node certificate renewal, and the node's
 //!    session. These let the node find out whether it is a clone or was restored from a snapshot, and catch up.
 //! 4. Concurrently, in [`cycle`]:
-//!    - [`tasks::work`] starts once that startup check allows it: the scheduler, the runtime, the routes, and all other
+//!    - [`tasks::run_workload`] starts once that startup check allows it: the scheduler, the runtime, the routes, and all other
 //!      control loops.
 //!    - [`tasks::api`] starts once the store has caught up, or after five seconds. The daemon then reports that it is
 //!      ready.
 //!
 //! # Shutdown
 //!
-//! A cycle ends for one of the reasons in [`cycle::End`], or when an essential task fails. Containers keep running,
+//! A cycle ends for one of the reasons in [`cycle::CycleEnd`], or when an essential task fails. Containers keep running,
 //! unless the host is shutting down, in which case they are stopped first.
 //!
 //! 1. The node transfers its leadership, while it is still connected to the other nodes.
@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use jaco_state::{Clock, SystemClock};
 
-use self::cycle::End;
+use self::cycle::CycleEnd;
 use self::process::Process;
 use crate::config::Config;
 use crate::logging::Logging;
@@ -58,25 +58,25 @@ pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> 
     let mut process = Process::start(config, logging)?;
     loop {
         match run_cycle(&mut process).await? {
-            End::Stop => return Ok(()),
-            End::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
-            End::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
-            End::Removed { cluster_id } => leave_cluster(&process, &cluster_id).await?,
+            CycleEnd::Stop => return Ok(()),
+            CycleEnd::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
+            CycleEnd::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
+            CycleEnd::Removed { cluster_id } => leave_cluster(&process, &cluster_id).await?,
         }
     }
 }
 
 /// Builds all components, runs them until the cycle ends, and stops them.
-async fn run_cycle(process: &mut Process) -> anyhow::Result<End> {
+async fn run_cycle(process: &mut Process) -> anyhow::Result<CycleEnd> {
     let cycle = build::build(process).await?;
     if cycle.parts.cluster.is_some() {
         node_address::save(&process.config);
     }
     process.watchdog.watch(&cycle.parts.base.supervisor);
     let outcome = cycle.run(&mut process.signals).await;
-    let is_last = matches!(outcome, Ok(End::Stop) | Err(_));
+    let is_last_cycle = matches!(outcome, Ok(CycleEnd::Stop) | Err(_));
     process.watchdog.end_cycle();
-    cycle.stop(is_last).await;
+    cycle.stop(is_last_cycle).await;
     outcome
 }
 

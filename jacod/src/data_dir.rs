@@ -8,7 +8,7 @@ use std::path::Path;
 use jaco_consensus::{DataDirLock, LockError};
 
 /// The directories that the unit hides with `ProtectHome=`.
-const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
+const HOME_DIRS: [&str; 3] = ["/home", "/root", "/run/user"];
 
 /// Locks the data directory.
 ///
@@ -16,9 +16,9 @@ const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 /// Fails if the lock cannot be acquired. Under systemd, the error explains how to allow access to the directory.
 pub(crate) fn lock(data_dir: &Path) -> anyhow::Result<DataDirLock> {
     DataDirLock::acquire(data_dir).map_err(|error| {
-        let is_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
+        let is_under_systemd = std::env::var_os("NOTIFY_SOCKET").is_some();
         match advice(&error, data_dir) {
-            Some(advice) if is_unit => anyhow::Error::from(error).context(advice),
+            Some(advice) if is_under_systemd => anyhow::Error::from(error).context(advice),
             Some(_) | None => error.into(),
         }
     })
@@ -35,7 +35,7 @@ fn advice(error: &LockError, data_dir: &Path) -> Option<String> {
     let shown = data_dir.display();
     match source.kind() {
         ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied | ErrorKind::NotFound
-            if HOMES.iter().any(|home| data_dir.starts_with(home)) =>
+            if HOME_DIRS.iter().any(|home| data_dir.starts_with(home)) =>
         {
             Some(format!(
                 "data_dir {shown}: jaco.service cannot access home directories; use another directory, such as \

@@ -29,8 +29,8 @@ impl DemandMeter {
         self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn note_pressure(&self, pressure: f64) {
-        self.measured().record_utilization(pressure);
+    pub(crate) fn record_utilization(&self, utilization: f64) {
+        self.measured().record_utilization(utilization);
     }
 
     pub(crate) async fn measure(&self) {
@@ -38,7 +38,7 @@ impl DemandMeter {
         self.measured().count_requests(&view, self.counters(), Instant::now());
         let is_needed = self.measured().needs_usage(&view, self.node);
         let replicas = if is_needed { self.runtime.usage().await.replicas } else { BTreeMap::new() };
-        self.measured().record_usage(replicas.into_iter().map(|(id, used)| (id, replica_demand(&used))));
+        self.measured().record_usage(replicas.into_iter().map(|(id, usage)| (id, replica_demand(&usage))));
     }
 
     pub(crate) fn demand(&self) -> Option<v1::Demand> {
@@ -56,9 +56,13 @@ impl DemandMeter {
 fn route_counters(stats: &RouteStats) -> RouteCounters {
     let by_status = stats.finished.requests;
     let [.., errors] = by_status;
-    RouteCounters { responses: by_status.iter().sum(), errors, in_flight: stats.in_flight.max(stats.at_replicas) }
+    RouteCounters {
+        responses: by_status.iter().sum(),
+        errors,
+        in_flight: stats.in_flight.max(stats.upstream_in_flight),
+    }
 }
 
-fn replica_demand(used: &Usage) -> v1::ReplicaDemand {
-    v1::ReplicaDemand { nano_cpus: (used.cpus * 1e9) as u64, memory_bytes: used.memory_bytes }
+fn replica_demand(usage: &Usage) -> v1::ReplicaDemand {
+    v1::ReplicaDemand { nano_cpus: (usage.cpus * 1e9) as u64, memory_bytes: usage.memory_bytes }
 }

@@ -92,8 +92,8 @@ impl Diagnostics for NodeDiagnostics {
         Box::pin(async move { self.metrics.replicas.fetch(address, &path).await })
     }
 
-    fn record_apply_duration(&self, took: Duration) {
-        self.applies.observe(took);
+    fn record_apply_duration(&self, duration: Duration) {
+        self.applies.observe(duration);
     }
 
     fn collect(&self) -> BoxFuture<'_, Vec<DiagnosticFile>> {
@@ -104,10 +104,10 @@ impl Diagnostics for NodeDiagnostics {
                 self.metrics.text().await.unwrap_or_else(|error| format!("cannot encode the metrics: {error}\n"));
             let engine = DockerEngine::new(self.config.docker_socket.display().to_string());
             let engine = tokio::time::timeout(ENGINE_TIMEOUT, describe_engine(&engine, view.cluster())).await;
-            let late = |_elapsed| json!({ "error": format!("Docker did not respond within {ENGINE_TIMEOUT:?}") });
+            let timed_out = |_elapsed| json!({ "error": format!("Docker did not respond within {ENGINE_TIMEOUT:?}") });
             vec![
                 file("config.yaml", config.to_yaml().into_bytes()),
-                json_file("engine.json", &engine.unwrap_or_else(late)),
+                json_file("engine.json", &engine.unwrap_or_else(timed_out)),
                 json_file("host.json", &host(&self.config.data_dir)),
                 file("log.jsonl", self.logging.recent().text()),
                 file("metrics.txt", metrics.into_bytes()),
@@ -163,7 +163,7 @@ async fn containers(engine: &dyn Engine, cluster_id: &str) -> Result<Vec<Value>,
 }
 
 fn describe(container: &Container) -> Value {
-    let ours = container.labels.iter().filter(|(name, _)| LABELS.contains(&name.as_str()));
+    let jaco_labels = container.labels.iter().filter(|(name, _)| LABELS.contains(&name.as_str()));
     json!({
         "id": container.id,
         "name": container.name,
@@ -177,7 +177,7 @@ fn describe(container: &Container) -> Value {
         "started_at_ms": container.started_at_ms,
         "finished_at_ms": container.finished_at_ms,
         "networks": container.networks,
-        "labels": ours.collect::<BTreeMap<_, _>>(),
+        "labels": jaco_labels.collect::<BTreeMap<_, _>>(),
     })
 }
 
@@ -196,11 +196,11 @@ fn raft(status: &Status) -> Value {
         "term": status.term,
         "leader": status.leader.map(|leader| leader.to_string()),
         "is_leader": status.is_leader,
-        "quorum_acked_ms_ago": status.quorum_acked.map(millis),
+        "quorum_acked_ms_ago": status.since_quorum_ack.map(millis),
         "applied_index": status.applied_index,
         "last_index": status.last_index,
         "snapshot_index": status.snapshot_index,
-        "membership_is_changing": status.changing,
+        "membership_is_changing": status.is_changing_membership,
         "members": members.collect::<Vec<_>>(),
         "log": format!("{:?}", status.log),
         "store_bytes": status.store.bytes,

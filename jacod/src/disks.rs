@@ -1,4 +1,4 @@
-//! Reads this node's disk usage and its history, for [`jaco_problems::DiskWatches`] and for the node status.
+//! Reads this node's disk usage and its history, for [`jaco_problems::DiskForecasters`] and for the node status.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ pub(crate) fn measure_disks(data_dir: &Path, engine_dirs: [&Path; 2]) -> Option<
         Some(Disk { directory: dir.display().to_string(), used_bytes, free_bytes })
     };
     let device = |dir: &Path| rustix::fs::stat(dir).ok().map(|found| found.st_dev);
-    let engine_dir = engine_dirs.into_iter().find(|dir| device(dir).is_some_and(|own| Some(own) != device(data_dir)));
+    let engine_dir =
+        engine_dirs.into_iter().find(|dir| device(dir).is_some_and(|dir_device| Some(dir_device) != device(data_dir)));
     Some(Disks { data: measure(data_dir)?, engine: engine_dir.and_then(measure) })
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn local_series(history: &History, request: &v1::UsageHistoryRequest,
 
 #[cfg(test)]
 mod tests {
-    use jaco_problems::DiskWatches;
+    use jaco_problems::DiskForecasters;
     use jaco_usage::{ResourceUsage, SAMPLE_MS, Sample};
 
     use super::*;
@@ -119,7 +120,7 @@ mod tests {
     fn docker_disk_is_predicted_to_fill_after_an_hour_of_growth() {
         let dir = tempfile::tempdir().unwrap();
         let history = History::new(dir.path().to_owned());
-        let mut watches = DiskWatches::default();
+        let mut watches = DiskForecasters::default();
         let mut first_warning = None;
         for sample in 0..400 {
             let now_ms = 1_798_761_600_000 + sample * SAMPLE_MS;

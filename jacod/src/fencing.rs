@@ -14,14 +14,14 @@ use crate::config::Config;
 
 /// Returns the directory in which the daemon writes the guard's lease and container list. It is next to the control
 /// socket, which is on tmpfs.
-pub(crate) fn orders_dir(config: &Config) -> GuardDir {
-    let beside = config.unix_socket.parent().unwrap_or(std::path::Path::new("/run/jaco"));
-    GuardDir::new(beside.join("guard"))
+pub(crate) fn guard_dir(config: &Config) -> GuardDir {
+    let run_dir = config.unix_socket.parent().unwrap_or(std::path::Path::new("/run/jaco"));
+    GuardDir::new(run_dir.join("guard"))
 }
 
 /// Returns what the runtime needs for exclusive replicas. The node's session renews `lease`.
 pub(crate) fn exclusive(config: &Config, lease: LeaseHandle) -> Exclusive {
-    let guard = GuardProcess { orders: orders_dir(config), engine_socket: config.docker_socket.clone() };
+    let guard = GuardProcess { orders: guard_dir(config), engine_socket: config.docker_socket.clone() };
     Exclusive { lease, clock: Arc::new(BootClock), guard: Arc::new(guard) }
 }
 
@@ -58,7 +58,7 @@ impl Guard for GuardProcess {
     }
 
     fn set_orders(&self, orders: &GuardOrders) -> Result<(), String> {
-        self.orders.write(&self.to_file(orders)).map_err(text)?;
+        self.orders.write(&self.to_file(orders)).map_err(error_chain)?;
         // This is the running binary, even if an upgrade has since replaced its file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0(std::env::args_os().next().unwrap_or_else(|| "jacod".into()));
@@ -66,7 +66,7 @@ impl Guard for GuardProcess {
         match self.orders.start(&mut command) {
             Ok(true) => Ok(()),
             Ok(false) => Err("the guard is starting".to_owned()),
-            Err(error) => Err(text(error)),
+            Err(error) => Err(error_chain(error)),
         }
     }
 }
@@ -75,7 +75,7 @@ impl GuardProcess {
     fn to_file(&self, orders: &GuardOrders) -> jaco_guard::GuardSpec {
         let lease = orders.lease;
         jaco_guard::GuardSpec {
-            lease_until: lease.map(|lease| lease.until).unwrap_or_default(),
+            lease_until: lease.map(|lease| lease.expires_at).unwrap_or_default(),
             stop_within: lease.map(|lease| lease.stop_within).unwrap_or_default(),
             containers: orders
                 .containers
@@ -88,14 +88,14 @@ impl GuardProcess {
 }
 
 /// Formats an error with its causes. Users see it as the reason why an exclusive replica is waiting.
-fn text(error: impl Into<anyhow::Error>) -> String {
+fn error_chain(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
 
 fn from_file(orders: jaco_guard::GuardSpec) -> GuardOrders {
     let has_lease = !orders.lease_until.is_zero();
     GuardOrders {
-        lease: has_lease.then_some(Lease { until: orders.lease_until, stop_within: orders.stop_within }),
-        containers: orders.containers.into_iter().map(|held| (held.id, held.grace)).collect(),
+        lease: has_lease.then_some(Lease { expires_at: orders.lease_until, stop_within: orders.stop_within }),
+        containers: orders.containers.into_iter().map(|container| (container.id, container.grace)).collect(),
     }
 }

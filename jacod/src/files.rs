@@ -47,9 +47,9 @@ pub(crate) fn layout(config: &Config) -> Layout {
 
 pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<FileOptions> {
     // The kernel appends this suffix after an upgrade has replaced the file.
-    let program = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
+    let executable = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
     let engine_socket = std::path::absolute(&config.docker_socket)?;
-    Ok(FileOptions { layout: layout(config), executable: program, engine_socket, blobs: Some(blobs) })
+    Ok(FileOptions { layout: layout(config), executable, engine_socket, blobs: Some(blobs) })
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, blobs: &Arc<Blobs>) {
@@ -74,20 +74,21 @@ pub(crate) fn spawn_woken<T: Send + Sync + 'static>(
     supervisor: &Supervisor,
     store: &Arc<dyn Store>,
     name: &str,
-    part: &Arc<T>,
+    component: &Arc<T>,
     pass: fn(&T) -> BoxFuture<'_, Result<(), UserError>>,
 ) {
-    let (store, part) = (Arc::clone(store), Arc::clone(part));
+    let (store, component) = (Arc::clone(store), Arc::clone(component));
     let body = move |context: TaskContext| {
-        let part = Arc::clone(&part);
+        let component = Arc::clone(&component);
         // The watchdog treats a long pass as hung. A pass that times out here continues in the next one.
         async move {
-            let Ok(ended) = tokio::time::timeout(PASS_TIMEOUT, context.shutdown.run_until_cancelled(pass(&part))).await
+            let Ok(outcome) =
+                tokio::time::timeout(PASS_TIMEOUT, context.shutdown.run_until_cancelled(pass(&component))).await
             else {
                 context.run_again_at(tokio::time::Instant::now());
                 return Ok(());
             };
-            ended.unwrap_or(Ok(()))
+            outcome.unwrap_or(Ok(()))
         }
     };
     let spec = LoopSpec::new(name, SYNC_INTERVAL).backoff(Backoff { max: SYNC_INTERVAL, ..Backoff::default() });

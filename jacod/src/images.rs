@@ -32,7 +32,7 @@ const LOW_DISK_PERCENT: u64 = 15;
 const REGISTRY_SETTINGS_TTL: Duration = Duration::from_secs(10);
 
 struct ClusterAccess {
-    others: OtherDaemons,
+    peers: OtherDaemons,
     replicated_store: ReplicatedStore,
     credentials: Option<StoredSpecs>,
     engine: Arc<DockerEngine>,
@@ -51,15 +51,15 @@ impl ClusterAccess {
 
 impl Cluster for ClusterAccess {
     fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<BlobStream, UserError>> {
-        Box::pin(jaco_api::read_image_blob(&self.others, node, request))
+        Box::pin(jaco_api::read_image_blob(&self.peers, node, request))
     }
 
     fn keep<'a>(&'a self, node: &'a Node, image: Digest) -> BoxFuture<'a, Result<(), UserError>> {
-        Box::pin(jaco_api::keep_image(&self.others, node, image))
+        Box::pin(jaco_api::keep_image(&self.peers, node, image))
     }
 
     fn complete_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
-        Box::pin(jaco_api::complete_images(&self.others, node))
+        Box::pin(jaco_api::complete_images(&self.peers, node))
     }
 
     fn voters(&self) -> Vec<NodeId> {
@@ -86,7 +86,7 @@ impl Cluster for ClusterAccess {
 
 /// How the image store reaches other nodes and registries.
 pub(crate) struct Outbound {
-    pub(crate) others: OtherDaemons,
+    pub(crate) peers: OtherDaemons,
     pub(crate) proxies: jaco_http_client::Proxies,
 }
 
@@ -94,14 +94,14 @@ pub(crate) fn build(
     config: &Config,
     replicated_store: &ReplicatedStore,
     clock: &Arc<dyn Clock>,
-    Outbound { others, proxies }: Outbound,
-    sealing: Option<Encryption>,
+    Outbound { peers, proxies }: Outbound,
+    encryption: Option<Encryption>,
 ) -> Arc<Images> {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let access = ClusterAccess {
-        others,
+        peers,
         replicated_store: replicated_store.clone(),
-        credentials: sealing.map(|sealing| StoredSpecs { store: Arc::clone(&store), sealing }),
+        credentials: encryption.map(|encryption| StoredSpecs { store: Arc::clone(&store), encryption }),
         engine: config.engine(),
         registries: Mutex::default(),
     };

@@ -15,23 +15,23 @@ fn host_has_ipv6() -> bool {
 }
 
 /// Returns the address on which published ports listen.
-pub(crate) fn port_address(is_wanted: bool) -> IpAddr {
-    if is_wanted && host_has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+pub(crate) fn port_address(wants_ipv6: bool) -> IpAddr {
+    if wants_ipv6 && host_has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
 /// Returns the address on which the ingress listens for this configured address. Falls back to IPv4 only if another
 /// process uses the port for IPv6.
-pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> SocketAddr {
-    let wide = dual_stack(configured);
-    if !is_wanted || wide == configured {
+pub(crate) fn listener_address(configured: SocketAddr, wants_ipv6: bool) -> SocketAddr {
+    let dual_stack_address = dual_stack(configured);
+    if !wants_ipv6 || dual_stack_address == configured {
         return configured;
     }
     let probe = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| {
         socket.set_reuse_address(true)?;
-        socket.bind(&wide.into())
+        socket.bind(&dual_stack_address.into())
     });
     match probe {
-        Ok(()) => wide,
+        Ok(()) => dual_stack_address,
         Err(error) => {
             tracing::warn!(%error, port = configured.port(), "the ingress cannot listen on IPv6");
             configured
@@ -39,16 +39,16 @@ pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> Socke
     }
 }
 
-/// Returns the addresses at which retained listeners still match the configured address. `is_wanted` is `None` until
+/// Returns the addresses at which retained listeners still match the configured address. `wants_ipv6` is `None` until
 /// the cluster's default is known.
-pub(crate) fn matching_addresses(configured: SocketAddr, is_wanted: Option<bool>) -> Vec<SocketAddr> {
-    let wide = dual_stack(configured);
-    match is_wanted {
+pub(crate) fn matching_addresses(configured: SocketAddr, wants_ipv6: Option<bool>) -> Vec<SocketAddr> {
+    let dual_stack_address = dual_stack(configured);
+    match wants_ipv6 {
         Some(false) => vec![configured],
-        Some(true) if is_free_for_ipv6(wide) => vec![wide],
+        Some(true) if is_free_for_ipv6(dual_stack_address) => vec![dual_stack_address],
         // Keep an IPv4-only listener while the port is unavailable for IPv6: closing it would refuse connections for no
         // benefit.
-        Some(true) | None => vec![configured, wide],
+        Some(true) | None => vec![configured, dual_stack_address],
     }
 }
 

@@ -21,8 +21,8 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use crate::config::{Config, LogLevel};
 
 use journal::Journal;
-pub(crate) use recent::Recent;
-use repeats::Repeats;
+pub(crate) use recent::RecentLines;
+use repeats::RepeatFilter;
 
 /// The subscriber below the filter: all outputs that receive the events that pass it.
 type Outputs = Layered<Box<dyn Layer<Registry> + Send + Sync>, Registry>;
@@ -40,7 +40,7 @@ enum Target {
 pub(crate) struct Logging {
     level: Arc<Mutex<LogLevel>>,
     filter: reload::Handle<EnvFilter, Outputs>,
-    recent: Recent,
+    recent: RecentLines,
     has_traces: bool,
 }
 
@@ -50,16 +50,16 @@ impl Logging {
         let level = config.log_level;
         let traces = traces::layer(config)?;
         let has_traces = traces.is_some();
-        let recent = Recent::default();
-        let kept = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
-        let outputs = Repeats::default().and_then(kept).and_then(traces).and_then(output()?);
+        let recent = RecentLines::default();
+        let in_memory = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
+        let outputs = RepeatFilter::default().and_then(in_memory).and_then(traces).and_then(output()?);
         let (subscriber, handle) = filtered(outputs.boxed(), filter(level, has_traces));
         subscriber.try_init()?;
         Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
     }
 
     /// Returns the newest log lines.
-    pub(crate) fn recent(&self) -> &Recent {
+    pub(crate) fn recent(&self) -> &RecentLines {
         &self.recent
     }
 }
@@ -110,10 +110,10 @@ fn target(journal: bool, terminal: bool) -> Target {
 /// JACO's crates log at this level, and libraries at `warn` at most, because their debug output would drown out ours.
 fn filter(level: LogLevel, has_traces: bool) -> EnvFilter {
     let level = level.as_str();
-    let outside = if level == "error" { "error" } else { "warn" };
-    let traces = if has_traces { "info" } else { outside };
+    let library_level = if level == "error" { "error" } else { "warn" };
+    let traces = if has_traces { "info" } else { library_level };
     // A directive applies to all targets that start with its name.
-    EnvFilter::new(format!("{outside},jaco={level},{TRACE_TARGET}={traces}"))
+    EnvFilter::new(format!("{library_level},jaco={level},{TRACE_TARGET}={traces}"))
 }
 
 impl Logging {

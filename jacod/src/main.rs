@@ -251,7 +251,7 @@ fn raw_output() -> std::io::Result<std::fs::File> {
 /// Renders the effective configuration: the file's values, overridden by the cluster-wide settings.
 fn effective_config(config: &Config) -> String {
     match ClusterSettings::read(&config.data_dir) {
-        Ok(Some(membership)) => config.to_effective_yaml(&membership),
+        Ok(Some(settings)) => config.to_effective_yaml(&settings),
         Ok(None) => config.to_yaml(),
         Err(error) => {
             let note = format!(
@@ -275,8 +275,8 @@ fn host_environment() -> anyhow::Result<HostEnvironment> {
 /// Prints a command's result as text, or as one JSON object for `jaco`, which formats it itself.
 fn finish<T: std::fmt::Display + serde::Serialize>(result: Result<T, UserError>, json: bool) -> ExitCode {
     match result {
-        Ok(done) if json => print(&serde_json::json!({ "result": done }).to_string()),
-        Ok(done) => print(&done.to_string()),
+        Ok(output) if json => print(&serde_json::json!({ "result": output }).to_string()),
+        Ok(output) => print(&output.to_string()),
         Err(error) => {
             if json {
                 let UserError { code, message, details } = &error;

@@ -62,8 +62,8 @@ impl CommitLatency {
 }
 
 impl Observer for CommitLatency {
-    fn committed(&self, took: Duration) {
-        self.0.observe(took.as_secs_f64());
+    fn committed(&self, duration: Duration) {
+        self.0.observe(duration.as_secs_f64());
     }
 }
 
@@ -77,8 +77,8 @@ impl ApplyDuration {
         ApplyDuration(Histogram::new(exponential_buckets(0.001, 2.0, 15)))
     }
 
-    pub(crate) fn observe(&self, took: Duration) {
-        self.0.observe(took.as_secs_f64());
+    pub(crate) fn observe(&self, duration: Duration) {
+        self.0.observe(duration.as_secs_f64());
     }
 }
 
@@ -173,13 +173,13 @@ impl Metrics {
     pub(crate) async fn text(&self) -> Result<String, std::fmt::Error> {
         let usage = tokio::time::timeout(USAGE_TIMEOUT, self.runtime.usage()).await.unwrap_or_default();
         let mut measured = Registry::with_prefix("jaco");
-        measured.register_collector(Box::new(usage::Measured::new(
+        measured.register_collector(Box::new(usage::UsageCollector::new(
             &usage,
             &self.replicated_store.view(),
             self.replicated_store.node_id(),
         )));
         let findings = self.detector.detect(&self.replicated_store.view(), Selection::default()).await;
-        measured.register_collector(Box::new(problems::Problems(findings.shown().collect())));
+        measured.register_collector(Box::new(problems::Problems(findings.into_visible().collect())));
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;
         encode(&mut text, &measured).map(|()| text)

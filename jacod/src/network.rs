@@ -53,8 +53,8 @@ impl NodeNetwork for LocalNetwork {
         Box::pin(async move {
             let check = self.discovery.check_mesh(quick).await?;
             let view = self.store.view();
-            let others = view.list::<Node>().filter(|node| node.id != self.node);
-            let mut paths: Vec<_> = others.map(|node| path(&view, node, check.responded.get(&node.id))).collect();
+            let peers = view.list::<Node>().filter(|node| node.id != self.node);
+            let mut paths: Vec<_> = peers.map(|node| path(&view, node, check.responded.get(&node.id))).collect();
             paths.sort_by(|a, b| a.hostname.cmp(&b.hostname));
             let device = match check.device {
                 Some(DeviceKind::Kernel) => Device::Kernel,
@@ -102,9 +102,9 @@ impl NodeNetwork for LocalNetwork {
         })
     }
 
-    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
+    fn withdraw(&self, container_id: String, timeout: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            tokio::join!(self.ingress.withdraw_remote(&container_id, limit), self.discovery.withdraw(&container_id));
+            tokio::join!(self.ingress.withdraw_remote(&container_id, timeout), self.discovery.withdraw(&container_id));
         })
     }
 }

@@ -29,14 +29,15 @@ pub(crate) fn selection_note(config: &Config) -> String {
 }
 
 fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
-    let own = config.cluster_addr.ip();
-    let others = candidates(interfaces).into_iter().filter(|other| other.address != own);
-    let others: Vec<String> = others.map(|Interface { name, address }| format!("{address} ({name})")).collect();
-    (config.is_address_auto_selected && config.advertise_ip.is_none() && !others.is_empty()).then(|| {
+    let current = config.cluster_addr.ip();
+    let alternatives = candidates(interfaces).into_iter().filter(|other| other.address != current);
+    let alternatives: Vec<String> =
+        alternatives.map(|Interface { name, address }| format!("{address} ({name})")).collect();
+    (config.is_address_auto_selected && config.advertise_ip.is_none() && !alternatives.is_empty()).then(|| {
         format!(
-            "this node uses the address {own}, and also has {}; if other nodes cannot reach the selected address, \
+            "this node uses the address {current}, and also has {}; if other nodes cannot reach the selected address, \
              set listen_addr and cluster_addr in jacod.yaml and restart jacod",
-            others.join(", ")
+            alternatives.join(", ")
         )
     })
 }
@@ -47,50 +48,50 @@ fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
     if !config.is_address_auto_selected {
         return None;
     }
-    let own = config.cluster_addr.ip();
+    let current = config.cluster_addr.ip();
     let previous = PreviousAddress::read(&config.data_dir);
     let next = choose_address(present, previous)?;
-    if next == own {
+    if next == current {
         return None;
     }
-    let has_own = present.iter().any(|interface| interface.address == own);
+    let has_current = present.iter().any(|interface| interface.address == current);
     let is_new = present.iter().any(|interface| interface.address == next && !is_fallback(&config.data_dir, interface));
     let is_back = previous == PreviousAddress::Address(next);
-    let is_replaced = !has_own && is_new;
+    let is_replaced = !has_current && is_new;
     (is_back || is_replaced).then_some(next)
 }
 
 /// Completes with the new address when the daemon must restart to use it.
 pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
-    let own = config.cluster_addr.ip();
-    if !own.is_ipv4() || own.is_loopback() {
+    let current = config.cluster_addr.ip();
+    if !current.is_ipv4() || current.is_loopback() {
         return std::future::pending().await;
     }
-    let mut before = None;
-    let mut had_own = true;
-    let mut awaited: Option<InterfaceWatch> = None;
+    let mut previous_next = None;
+    let mut had_current = true;
+    let mut pending_watch: Option<InterfaceWatch> = None;
     loop {
-        until_next_check(awaited.take().map(InterfaceWatch::changed)).await;
+        until_next_check(pending_watch.take().map(InterfaceWatch::changed)).await;
         // Start watching before the check, so that no change is missed in between.
         let watch = InterfaceWatch::begin();
         let Ok(present) = interfaces() else { continue };
         let next = replacement(config, &present);
-        if next == before
+        if next == previous_next
             && let Some(address) = next
         {
             return address;
         }
-        let has_own = present.iter().any(|interface| interface.address == own);
-        if has_own && PreviousAddress::read(&config.data_dir) != PreviousAddress::Nothing {
+        let has_current = present.iter().any(|interface| interface.address == current);
+        if has_current && PreviousAddress::read(&config.data_dir) != PreviousAddress::Nothing {
             save(config);
-        } else if !has_own && had_own {
-            tracing::warn!(address = %own, "this host no longer has the node's address; see cluster_addr in jacod.yaml");
+        } else if !has_current && had_current {
+            tracing::warn!(address = %current, "this host no longer has the node's address; see cluster_addr in jacod.yaml");
         }
-        if has_own && next.is_none() {
-            awaited = watch.ok();
+        if has_current && next.is_none() {
+            pending_watch = watch.ok();
         }
-        before = next;
-        had_own = has_own;
+        previous_next = next;
+        had_current = has_current;
     }
 }
 
@@ -98,7 +99,7 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
 /// is removed, and an immediate check would save it as a secondary address.
 async fn until_next_check(change: Option<impl Future<Output = ()>>) {
     if let Some(change) = change {
-        let _unchanged = tokio::time::timeout(IDLE_INTERVAL, change).await;
+        let _elapsed = tokio::time::timeout(IDLE_INTERVAL, change).await;
     }
     tokio::time::sleep(CHECK_INTERVAL).await;
 }

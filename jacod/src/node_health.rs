@@ -21,11 +21,11 @@ pub(crate) struct NodeSources {
     pub(crate) logs: Logs,
     pub(crate) sandboxes: Option<jaco_sandboxes::Sandboxes>,
     pub(crate) replicated_store: ReplicatedStore,
-    pub(crate) others: OtherDaemons,
+    pub(crate) peers: OtherDaemons,
 }
 
 impl Sources for NodeSources {
-    fn own_health(&self) -> v1::Vitals {
+    fn local_health(&self) -> v1::Vitals {
         let failure = self.logs.export_failure();
         let log_export =
             failure.map(|failure| v1::vitals::ExportFailure { reason: failure.reason, since_ms: failure.since_ms });
@@ -33,8 +33,8 @@ impl Sources for NodeSources {
         v1::Vitals { log_export, failing_templates, ..self.sampled.borrow().clone() }
     }
 
-    fn health_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
-        Box::pin(jaco_api::call_node(&self.others, node, v1::VitalsRequest {}, QUERY_TIMEOUT))
+    fn fetch_health<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+        Box::pin(jaco_api::call_node(&self.peers, node, v1::VitalsRequest {}, QUERY_TIMEOUT))
     }
 
     fn no_quorum_for(&self) -> Option<Duration> {

@@ -7,7 +7,7 @@ use jaco_types::{Node, NodeId};
 use crate::config::Config;
 
 /// Returns this node's record, without its keys. The API and the node port may be on different addresses.
-pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
+pub(crate) fn local_node_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
     Node {
         id,
         hostname: config.hostname.clone(),

@@ -50,11 +50,10 @@ impl OtherNodes for OtherDaemons {
         node: &'a Node,
         path: &'static str,
         request: Bytes,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>> {
         Box::pin(async move {
-            let response =
-                self.client()?.request_encoded(node.id, &node.cluster_address, path, request, deadline).await;
+            let response = self.client()?.request_encoded(node.id, &node.cluster_address, path, request, timeout).await;
             response.map_err(|error| unreachable(node, error))
         })
     }

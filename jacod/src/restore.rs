@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use jaco_controlplane::{FoundRepository, Reader, Restore};
+use jaco_controlplane::{ReaderVersion, Restore, SourceRepository};
 use jaco_identity::RecoveryKey;
 use jaco_state::{Clock, SystemClock};
 use jaco_types::{ErrorCode, Hostname, Node, NodeId, UserError};
@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::VERSION;
 use crate::config::Config;
-use crate::node_record::own_record;
+use crate::node_record::local_node_record;
 
 /// The flags of `jacod restore`.
 #[derive(Debug, clap::Args)]
@@ -80,7 +80,7 @@ pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Resto
 pub(crate) fn run_from(
     arguments: &RestoreArguments,
     config: &Config,
-    repository: Option<FoundRepository>,
+    repository: Option<SourceRepository>,
 ) -> Result<Restored, UserError> {
     let hostname = Hostname::new(arguments.name.as_str())
         .map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "name"))?;
@@ -89,9 +89,9 @@ pub(crate) fn run_from(
     let now_ms = SystemClock::new().now_ms();
     let restore = Restore {
         data_dir: &config.data_dir,
-        reader: Reader { version: VERSION, feature_level: config.feature_level },
+        reader: ReaderVersion { version: VERSION, feature_level: config.feature_level },
         recovery_key: &recovery_key,
-        node: Node { hostname: hostname.clone(), ..own_record(config, NodeId(0), now_ms) },
+        node: Node { hostname: hostname.clone(), ..local_node_record(config, NodeId(0), now_ms) },
         now_ms,
         old_nodes_are_off: arguments.old_nodes_are_off,
         repository,

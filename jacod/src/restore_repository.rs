@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use jaco_backup::{IMAGES_DIR, LostCluster, STORE_FILE};
-use jaco_controlplane::{Reader, decrypt_data_keys, precheck_empty, precheck_not_in_use, read_backup};
+use jaco_controlplane::{ReaderVersion, decrypt_data_keys, precheck_empty, precheck_not_in_use, read_backup};
 use jaco_proto::v1::RepositoryLogin;
 use jaco_types::{ErrorCode, UserError};
 use prost::Message;
@@ -117,7 +117,7 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
     jaco_types::Hostname::new(hostname.as_str())?;
     let file = dir.path().join(STORE_FILE);
     lost.fetch_store(backup, &file).await?;
-    let reader = Reader { version: VERSION, feature_level: config.feature_level };
+    let reader = ReaderVersion { version: VERSION, feature_level: config.feature_level };
     let view = read_backup(open_backup(&file)?, reader).map_err(|error| error.user_error())?.machine.view();
     decrypt_data_keys(&view, &key)?;
     let volumes = lost.needed_volumes(&view, arguments.at_ms).into_iter().map(|(name, node, saved)| PlannedVolume {

@@ -27,14 +27,14 @@ pub(crate) fn build(
     replicated_store: &ReplicatedStore,
     traffic: ClusterTraffic,
     lease: LeaseHandle,
-    sealing: Option<Encryption>,
+    encryption: Option<Encryption>,
     OnDisk { files, images, logs }: OnDisk,
 ) -> Runtime {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let mut options =
         RuntimeOptions::new(config.engine(), Arc::clone(&store), traffic.discovery.clone(), replicated_store.node_id());
-    if let Some(sealing) = sealing {
-        options.specs = Arc::new(StoredSpecs { store, sealing });
+    if let Some(encryption) = encryption {
+        options.specs = Arc::new(StoredSpecs { store, encryption });
     }
     options.traffic = Arc::new(traffic);
     options.exclusive = Some(crate::fencing::exclusive(config, lease));
@@ -43,27 +43,27 @@ pub(crate) fn build(
     options.files = files;
     options.images = images;
     options.logs = logs;
-    options.machine = machine_counters;
+    options.host_counters = machine_counters;
     Runtime::new(options)
 }
 
 /// Reads the specs of stored revisions, and decrypts their encrypted parts with this node's key.
 pub(crate) struct StoredSpecs {
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) sealing: Encryption,
+    pub(crate) encryption: Encryption,
 }
 
 impl SpecDecryptor for StoredSpecs {
     fn secret(&self, secret: &Secret) -> Option<SecretText> {
-        self.sealing.keyring(&self.store.view()).ok()?.decrypt_text(secret, &secret.value).ok()
+        self.encryption.keyring(&self.store.view()).ok()?.decrypt_text(secret, &secret.value).ok()
     }
 
     fn registry_auth(&self, image: &str) -> Option<RegistryAuth> {
         let view = self.store.view();
-        let login = RegistryCredential::for_image(view.list(), image)?;
+        let credential = RegistryCredential::for_image(view.list(), image)?;
         Some(RegistryAuth {
-            username: login.username.clone(),
-            password: self.sealing.keyring(&view).ok()?.decrypt_text(login, &login.password).ok()?,
+            username: credential.username.clone(),
+            password: self.encryption.keyring(&view).ok()?.decrypt_text(credential, &credential.password).ok()?,
         })
     }
 
@@ -71,7 +71,7 @@ impl SpecDecryptor for StoredSpecs {
         let view = self.store.view();
         let stored = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision));
         let stored = stored.ok_or_else(|| format!("revision {revision} of {deployment} no longer exists"))?;
-        self.sealing
+        self.encryption
             .decrypt_revision(&view, stored)
             .map(|decrypted| Arc::clone(&decrypted.spec))
             .map_err(|error| error.to_string())

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, interfaces, public_interfaces};
 use crate::demand::DemandMeter;
-use crate::node_record::own_record;
+use crate::node_record::local_node_record;
 use crate::trust::Trust;
 
 /// A node with many containers has many interfaces, so they are not listed for every heartbeat.
@@ -57,19 +57,19 @@ impl NodeReporter {
 
 impl SessionSource for NodeReporter {
     fn identity(&self) -> SessionIdentity {
-        let own = own_record(&self.config, self.replicated_store.node_id(), 0);
+        let local_node = local_node_record(&self.config, self.replicated_store.node_id(), 0);
         let (nano_cpus, memory_bytes) = HostSampler::capacity();
         SessionIdentity {
             incarnation: self.replicated_store.incarnation(),
-            version: own.version,
+            version: local_node.version,
             feature_level: self.replicated_store.feature_level(),
-            address: own.address,
-            grpc_address: own.grpc_address,
-            cluster_address: own.cluster_address,
-            public_names: own.public_names,
+            address: local_node.address,
+            grpc_address: local_node.grpc_address,
+            cluster_address: local_node.cluster_address,
+            public_names: local_node.public_names,
             nano_cpus,
             memory_bytes,
-            allowed_binds: own.allowed_binds,
+            allowed_binds: local_node.allowed_binds,
             generic_resources: self.config.resources.clone(),
             sample_interval: self.config.node_status_interval,
         }
@@ -77,7 +77,7 @@ impl SessionSource for NodeReporter {
 
     fn sample(&self) -> NodeSample {
         let (cpu, memory) =
-            self.host.sample().inspect(|(cpu, memory)| self.meter.note_pressure(cpu.max(*memory))).unzip();
+            self.host.sample().inspect(|(cpu, memory)| self.meter.record_utilization(cpu.max(*memory))).unzip();
         let log = self.replicated_store.status().log;
         let sync = self.syncs.sample(&log);
         let disk_full = log.disk_full;
@@ -117,7 +117,7 @@ impl SessionEvents for SessionReceiver {
     }
 
     fn lease(&self, lease: Lease) {
-        self.lease.renew(jaco_runtime::Lease { until: lease.until, stop_within: lease.stop_within });
+        self.lease.renew(jaco_runtime::Lease { expires_at: lease.until, stop_within: lease.stop_within });
     }
 
     fn removed(&self) {

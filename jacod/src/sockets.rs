@@ -93,7 +93,7 @@ impl Inherited {
     /// Returns the ingress listeners retained by systemd that are bound to one of these addresses.
     pub(crate) fn http(&mut self, scheme: Scheme, addresses: &[SocketAddr]) -> Vec<TcpListener> {
         let retained = self.take_named(&[&listener_name(scheme)]).into_iter().map(TcpListener::from).collect();
-        close_others(scheme, retained, addresses)
+        close_stale_listeners(scheme, retained, addresses)
     }
 
     pub(crate) fn helper(&mut self) -> Option<std::os::unix::net::UnixListener> {
@@ -147,7 +147,11 @@ fn protocol_of(name: &str) -> Option<Protocol> {
 }
 
 /// Closes the retained listeners that are not bound to one of these addresses, and returns the rest.
-pub(crate) fn close_others(scheme: Scheme, retained: Vec<TcpListener>, addresses: &[SocketAddr]) -> Vec<TcpListener> {
+pub(crate) fn close_stale_listeners(
+    scheme: Scheme,
+    retained: Vec<TcpListener>,
+    addresses: &[SocketAddr],
+) -> Vec<TcpListener> {
     let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) =
         retained.into_iter().partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
     if !stale.is_empty() {

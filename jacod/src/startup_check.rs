@@ -28,11 +28,11 @@ pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) ->
 /// Waits until the node may run containers, and returns the result at that point. Returns `None` if the node turns out
 /// to be a clone after it has opened a session. On any other clone, it never returns.
 pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
-    let has_ended = |check: &SelfCheck| check.startup_action().is_some();
-    if tokio::time::timeout(SLOW_CHECK_TIMEOUT, until(checks, has_ended)).await.is_err() {
-        tracing::warn!("this node has {}", jaco_api::UNCONFIRMED);
+    let is_finished = |check: &SelfCheck| check.startup_action().is_some();
+    if tokio::time::timeout(SLOW_CHECK_TIMEOUT, until(checks, is_finished)).await.is_err() {
+        tracing::warn!("this node has {}", jaco_api::UNCONFIRMED_MESSAGE);
     }
-    match until(checks, has_ended).await.startup_action()? {
+    match until(checks, is_finished).await.startup_action()? {
         StartupAction::StopPermanently { original } => {
             tracing::error!("{}", jaco_api::clone_error(&original).message);
             stop_containers(config, cluster_id).await;

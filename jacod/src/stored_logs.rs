@@ -27,7 +27,7 @@ pub(crate) fn build(
     node: NodeId,
     store: &Arc<dyn Store>,
     clock: &Arc<dyn Clock>,
-    others: OtherDaemons,
+    peers: OtherDaemons,
 ) -> Logs {
     let dir = config.data_dir.join("logs");
     let options = Options {
@@ -42,7 +42,7 @@ pub(crate) fn build(
         store: Arc::clone(store),
         clock: Arc::clone(clock),
         engine: Arc::new(LocalEngine { engine: config.engine(), store: Arc::clone(store) }),
-        peers: Arc::new(others),
+        peers: Arc::new(peers),
         options,
     })
 }
@@ -127,11 +127,11 @@ struct LocalEngine {
 }
 
 impl jaco_logs::Engine for LocalEngine {
-    fn read(&self, container: &str, reading: ReadOptions) -> ResponseStream<LogLine> {
+    fn read(&self, container: &str, read_options: ReadOptions) -> ResponseStream<LogLine> {
         let options = LogOptions {
-            follow: reading.follow,
-            since: reading.since_ms.map(|since_ms| since_ms / 1000),
-            tail: reading.tail.map(u64::from),
+            follow: read_options.follow,
+            since: read_options.since_ms.map(|since_ms| since_ms / 1000),
+            tail: read_options.tail.map(u64::from),
         };
         let lines = jaco_runtime::read_log(self.engine.clone(), Arc::clone(&self.store), container.to_owned(), options);
         lines.map_err(|error| UserError::new(ErrorCode::DockerError, error.to_string())).boxed()
@@ -140,14 +140,14 @@ impl jaco_logs::Engine for LocalEngine {
 
 impl Peers for OtherDaemons {
     fn search(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
-        let (others, node) = (self.clone(), node.clone());
-        let opened = async move { jaco_api::open_node_stream(&others, &node, stream::iter([request]).boxed()).await };
+        let (peers, node) = (self.clone(), node.clone());
+        let opened = async move { jaco_api::open_node_stream(&peers, &node, stream::iter([request]).boxed()).await };
         stream::once(opened).try_flatten().boxed()
     }
 
     fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse> {
-        let (others, node) = (self.clone(), node.clone());
-        stream::once(async move { others.engine_log(&node, request).await }).try_flatten().boxed()
+        let (peers, node) = (self.clone(), node.clone());
+        stream::once(async move { peers.engine_log(&node, request).await }).try_flatten().boxed()
     }
 
     fn copy<'a>(

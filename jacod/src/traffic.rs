@@ -16,13 +16,13 @@ pub(crate) struct ClusterTraffic {
 }
 
 impl Traffic for ClusterTraffic {
-    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
+    fn withdraw(&self, container_id: String, timeout: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let here = self.ingress.withdraw_own(&container_id, limit);
-            let others = self.peers.withdraw(&container_id, limit);
-            let (here, (), ()) = tokio::join!(here, others, self.discovery.withdraw(&container_id));
+            let local = self.ingress.withdraw_local(&container_id, timeout);
+            let remote = self.peers.withdraw(&container_id, timeout);
+            let (local, (), ()) = tokio::join!(local, remote, self.discovery.withdraw(&container_id));
             self.discovery.await_callers(&container_id).await;
-            if let WithdrawalResult::InFlight(left) = here {
+            if let WithdrawalResult::InFlight(left) = local {
                 tracing::info!(container = %container_id, left, "drain timed out; stopping the container with requests in flight");
             }
         })

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use jaco_ingress::{Finished, Ingress, RouteStats};
-use jaco_problems::{DiskWatches, RecentResponses};
+use jaco_ingress::{Ingress, RequestStats, RouteStats};
+use jaco_problems::{DiskForecasters, RecentResponses};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
 use jaco_state::{Clock, Store, commit};
@@ -60,9 +60,9 @@ impl Sampler {
 
     async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut period = UsagePeriod::default();
-        let mut counted = (Instant::now(), self.ingress.stats().routes);
+        let mut route_stats = (Instant::now(), self.ingress.stats().routes);
         let mut recent_responses = RecentResponses::default();
-        let mut disk_watches = DiskWatches::default();
+        let mut disk_watches = DiskForecasters::default();
         // This starts the first period, which would otherwise have no sample and lose its requests.
         self.runtime.usage_in(&mut period).await;
         loop {
@@ -70,20 +70,22 @@ impl Sampler {
             let now_ms = self.clock.now_ms();
             let end_ms = next_sample_ms(now_ms);
             sleep(Duration::from_millis(end_ms - now_ms)).await;
-            let (then, before) = std::mem::replace(&mut counted, (Instant::now(), self.ingress.stats().routes));
+            let (previous_at, previous_stats) =
+                std::mem::replace(&mut route_stats, (Instant::now(), self.ingress.stats().routes));
             let usage = self.runtime.usage_in(&mut period).await;
             let EngineInfo { data_root, layer_root, ignored_limits } = engine.borrow().clone();
             let data_dir = self.data_dir.clone();
             let disks =
                 tokio::task::spawn_blocking(move || measure_disks(&data_dir, [&data_root, &layer_root].map(Path::new)));
-            let Some((machine, disks)) = usage.machine.zip(disks.await.ok().flatten()) else { continue };
+            let Some((machine, disks)) = usage.host.zip(disks.await.ok().flatten()) else { continue };
 
             let used_bytes = (disks.data.used_bytes, disks.engine.as_ref().map(|disk| disk.used_bytes));
-            let mut sample = Sample::new(end_ms - SAMPLE_MS, used(&machine), used_bytes);
+            let mut sample = Sample::new(end_ms - SAMPLE_MS, resource_usage(&machine), used_bytes);
             self.add_containers(&mut sample, &usage, &sizes.borrow());
             for route in self.store.view().list::<Route>() {
-                let responses = response_totals(&counted.1, &route.key()).since(response_totals(&before, &route.key()));
-                sample.add_route(route, responses, counted.0 - then);
+                let responses =
+                    response_totals(&route_stats.1, &route.key()).since(response_totals(&previous_stats, &route.key()));
+                sample.add_route(route, responses, route_stats.0 - previous_at);
                 recent_responses.add(route.key(), end_ms, responses.requests, responses.errors);
             }
             let history = Arc::clone(&self.history);
@@ -100,17 +102,17 @@ impl Sampler {
 
     /// Runs separately from the sampling, which waits for Docker and writes to disk.
     async fn report_disk_pressure(&self, engine: &watch::Sender<EngineInfo>) {
-        let mut found = None;
+        let mut current_pressure = None;
         loop {
             sleep(Duration::from_millis(SAMPLE_MS)).await;
             let EngineInfo { data_root, layer_root, .. } = engine.borrow().clone();
-            let (data_dir, has_pressure, knows_engine) =
-                (self.data_dir.clone(), found.is_some(), !data_root.is_empty());
+            let (data_dir, has_pressure, has_engine_dirs) =
+                (self.data_dir.clone(), current_pressure.is_some(), !data_root.is_empty());
             let measure = move || pressure(&[Path::new(&data_root), Path::new(&layer_root), &data_dir], has_pressure);
-            found = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
+            current_pressure = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
             // Keep an earlier report about Docker's directories until Docker has reported where they are.
-            if (knows_engine || found.is_some())
-                && let Some(report) = pressure_report(&self.store.view(), self.node, found.clone())
+            if (has_engine_dirs || current_pressure.is_some())
+                && let Some(report) = pressure_report(&self.store.view(), self.node, current_pressure.clone())
                 && let Err(error) = commit(&self.store, report).await
             {
                 tracing::debug!(%error, "cannot report the disk state; retrying with the next sample");
@@ -122,7 +124,7 @@ impl Sampler {
         let view = self.store.view();
         for (id, usage) in &usage.replicas {
             if let Some(replica) = view.get::<ReplicaObserved>(id.as_str()) {
-                sample.add_replica(&replica.deployment, &replica.service, used(usage));
+                sample.add_replica(&replica.deployment, &replica.service, resource_usage(usage));
             }
         }
         for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| is_measured(copy)) {
@@ -155,7 +157,7 @@ impl Sampler {
     }
 }
 
-fn used(usage: &Usage) -> ResourceUsage {
+fn resource_usage(usage: &Usage) -> ResourceUsage {
     ResourceUsage {
         cpus: usage.cpus,
         memory_bytes: usage.memory_bytes,
@@ -168,7 +170,7 @@ fn used(usage: &Usage) -> ResourceUsage {
 
 /// Returns a route's response totals since the ingress created it.
 fn response_totals(routes: &BTreeMap<String, RouteStats>, route: &str) -> RequestCounters {
-    let Some(Finished { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
+    let Some(RequestStats { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
         return RequestCounters::default();
     };
     let [.., errors] = *requests;
@@ -181,7 +183,7 @@ mod tests {
 
     #[test]
     fn all_status_classes_count_as_responses_and_only_5xx_as_errors() {
-        let finished = Finished { requests: [1, 10, 2, 3, 4], duration_micros: 7, ..Finished::default() };
+        let finished = RequestStats { requests: [1, 10, 2, 3, 4], duration_micros: 7, ..RequestStats::default() };
         let routes = BTreeMap::from([("a.test".to_owned(), RouteStats { finished, ..RouteStats::default() })]);
         let expected = RequestCounters { requests: 20, errors: 4, duration: Duration::from_micros(7) };
         assert_eq!(

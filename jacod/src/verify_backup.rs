@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use jaco_consensus::FEATURE_LEVEL;
-use jaco_controlplane::{Reader, dry_run_restore};
+use jaco_controlplane::{ReaderVersion, dry_run_restore};
 use jaco_types::{CustomCertificate, Deployment, ManagedCertificate, Node, Route, Secret, Token, UserError};
 use serde::Serialize;
 
@@ -53,7 +53,7 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<Content, UserError> {
         .map_err(|error| {
             UserError::internal("cannot create a temporary directory; set TMPDIR to another location", error)
         })?;
-    let reader = Reader { version: VERSION, feature_level: FEATURE_LEVEL };
+    let reader = ReaderVersion { version: VERSION, feature_level: FEATURE_LEVEL };
     let backup = dry_run_restore(open_backup(&arguments.input)?, reader, recovery_key.as_ref(), directory.path())?;
     let view = backup.machine.view();
     let mut nodes: Vec<String> = view.list::<Node>().map(|node| node.hostname.to_string()).collect();

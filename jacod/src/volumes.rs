@@ -113,7 +113,7 @@ impl Disk for LocalDisk {
     }
 }
 
-fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Volume {
+fn describe(ListedVolume { volume, preserved_files: kept_files, bytes }: ListedVolume) -> v1::Volume {
     let (deployment, source) = volume.qualified_name();
     let deployment = deployment.to_owned();
     let source = source.to_owned();
@@ -180,8 +180,8 @@ impl Staged for LocalStaged {
         Box::pin(self.0.measure())
     }
 
-    fn refresh(&mut self, round: SyncPass) -> Call<'_, ()> {
-        Box::pin(self.0.refresh(round))
+    fn refresh(&mut self, pass: SyncPass) -> Call<'_, ()> {
+        Box::pin(self.0.refresh(pass))
     }
 
     fn pack(&mut self) -> Call<'_, ChunkStream<'_>> {
@@ -198,7 +198,7 @@ impl Staged for LocalStaged {
 }
 
 impl Settled for LocalSettled {
-    fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
-        Box::pin(self.0.freeze_for(limit, work))
+    fn freeze_for<'a>(self: Box<Self>, timeout: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
+        Box::pin(self.0.freeze_for(timeout, work))
     }
 }

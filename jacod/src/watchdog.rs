@@ -31,7 +31,7 @@ enum Watched {
     /// The tasks of the current cycle.
     Cycle(Supervisor),
     /// Between two cycles, with no tasks since this time.
-    Between(Instant),
+    BetweenCycles(Instant),
 }
 
 impl Watchdog {
@@ -41,17 +41,17 @@ impl Watchdog {
     }
 
     fn feeding(timeout: Option<Duration>, feed: impl Fn() + Send + 'static) -> Self {
-        let watched = Arc::new(Mutex::new(Watched::Between(Instant::now())));
+        let watched = Arc::new(Mutex::new(Watched::BetweenCycles(Instant::now())));
         let mut task = JoinSet::new();
         if let Some(timeout) = timeout {
             let watched = Arc::clone(&watched);
             task.spawn(async move {
                 loop {
-                    let hanging = lock(&watched).hanging();
-                    if hanging.is_empty() {
+                    let hung_tasks = lock(&watched).hung_tasks();
+                    if hung_tasks.is_empty() {
                         feed();
                     } else {
-                        tracing::error!(tasks = ?hanging, "tasks are hung; systemd will restart jacod");
+                        tracing::error!(tasks = ?hung_tasks, "tasks are hung; systemd will restart jacod");
                     }
                     tokio::time::sleep(timeout / FEEDS_PER_TIMEOUT).await;
                 }
@@ -67,7 +67,7 @@ impl Watchdog {
 
     /// Ends the cycle: there are no tasks until the next one.
     pub(crate) fn end_cycle(&self) {
-        *lock(&self.watched) = Watched::Between(Instant::now());
+        *lock(&self.watched) = Watched::BetweenCycles(Instant::now());
     }
 }
 
@@ -76,11 +76,11 @@ fn lock(watched: &Mutex<Watched>) -> std::sync::MutexGuard<'_, Watched> {
 }
 
 impl Watched {
-    fn hanging(&self) -> Vec<String> {
+    fn hung_tasks(&self) -> Vec<String> {
         match self {
             Watched::Cycle(tasks) => tasks.stalled(STALL_TIMEOUT),
-            Watched::Between(since) if since.elapsed() > BETWEEN_CYCLES_TIMEOUT => vec!["start".to_owned()],
-            Watched::Between(_) => Vec::new(),
+            Watched::BetweenCycles(since) if since.elapsed() > BETWEEN_CYCLES_TIMEOUT => vec!["start".to_owned()],
+            Watched::BetweenCycles(_) => Vec::new(),
         }
     }
 }

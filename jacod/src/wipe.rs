@@ -21,7 +21,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
     // Keep the guard's container list and the firewall rules as long as a container may remain.
     if remove_containers(config, cluster_id).await {
-        if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardSpec::default()) {
+        if let Err(error) = crate::fencing::guard_dir(config).write(&jaco_guard::GuardSpec::default()) {
             tracing::warn!(%error, "cannot clear the guard's lease and container list");
         }
         if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
@@ -43,10 +43,10 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
 /// would leave them running.
 async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
-    let mut fails_since = None;
+    let mut failing_since = None;
     while let Err(error) = jaco_runtime::wipe(&engine, cluster_id).await {
         tracing::warn!(%error, "cannot remove all containers of the cluster that this node left yet");
-        if fails_since.get_or_insert_with(Instant::now).elapsed() >= REMOVAL_TIMEOUT {
+        if failing_since.get_or_insert_with(Instant::now).elapsed() >= REMOVAL_TIMEOUT {
             tracing::error!(
                 cluster_id,
                 "containers of the cluster that this node left remain; manually remove the containers labeled with \

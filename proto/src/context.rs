@@ -18,7 +18,7 @@ impl From<&ContextEntry> for v1::ContextEntry {
 
 impl v1::ContextEntry {
     /// Decodes the entry. Returns `None` if its digest has the wrong length.
-    pub fn read(self) -> Option<ContextEntry> {
+    pub fn into_domain(self) -> Option<ContextEntry> {
         let content = match self.content {
             None => ContextContent::Directory,
             Some(Content::Digest(digest)) => {

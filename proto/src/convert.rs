@@ -82,7 +82,7 @@ pub fn remark_to_wire(severity: v1::remark::Severity, error: jaco_types::UserErr
 }
 
 /// Returns a remark's severity: `note` or `warning`.
-pub fn remark_from_wire(remark: &v1::Remark) -> Result<&'static str, Unknown> {
+pub fn remark_severity(remark: &v1::Remark) -> Result<&'static str, Unknown> {
     match remark.severity() {
         v1::remark::Severity::Note => Ok("note"),
         v1::remark::Severity::Warning => Ok("warning"),

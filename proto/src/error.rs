@@ -16,14 +16,14 @@ const MAX_DETAILS_BYTES: usize = 4096;
 /// Converts an error to a status. JACO's own binaries read the details; the status code is for other gRPC clients.
 /// Strings that are too long for a header are truncated.
 pub fn to_status(error: &UserError) -> Status {
-    let mut left = MAX_DETAILS_BYTES;
+    let mut remaining = MAX_DETAILS_BYTES;
     let mut details = BTreeMap::new();
     for (name, value) in &error.details {
-        let value = truncate(value, MAX_TEXT_BYTES.min(left.saturating_sub(name.len())));
-        if name.len() + value.len() > left {
+        let value = truncate(value, MAX_TEXT_BYTES.min(remaining.saturating_sub(name.len())));
+        if name.len() + value.len() > remaining {
             break;
         }
-        left -= name.len() + value.len();
+        remaining -= name.len() + value.len();
         details.insert(name.clone(), value);
     }
     let detail = ErrorDetail {
@@ -42,12 +42,12 @@ pub fn to_status(error: &UserError) -> Status {
 const MAX_STATUS_BYTES: usize = 512;
 
 /// Truncates `text` to at most `max_bytes`. Truncated text ends in `…`.
-fn truncate(text: &str, bytes: usize) -> String {
+fn truncate(text: &str, max_bytes: usize) -> String {
     const ELLIPSIS: &str = "…";
-    if text.len() <= bytes {
+    if text.len() <= max_bytes {
         return text.to_owned();
     }
-    let end = text.floor_char_boundary(bytes.saturating_sub(ELLIPSIS.len()));
+    let end = text.floor_char_boundary(max_bytes.saturating_sub(ELLIPSIS.len()));
     let mut truncate = text.get(..end).unwrap_or_default().to_owned();
     if end > 0 {
         truncate.push_str(ELLIPSIS);

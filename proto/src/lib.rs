@@ -15,7 +15,7 @@ pub mod v1 {
     tonic::include_proto!("jaco.v1");
 }
 
-pub use convert::{Unknown, remark_from_wire, remark_to_wire};
+pub use convert::{Unknown, remark_severity, remark_to_wire};
 pub use error::{from_status, to_status};
 pub use internal_request::{InternalRequest, decode_response};
 

@@ -17,8 +17,8 @@ pub(super) fn definition_of(path: &str) -> Option<Command> {
 pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
     let name = option.strip_prefix("--")?;
     let has_name = |argument: &Arg| {
-        let shown = argument.to_string().to_lowercase();
-        argument.get_id().as_str() == name || shown.split(['<', '>', '[', ']', '|', '/']).any(|word| word == name)
+        let rendered = argument.to_string().to_lowercase();
+        argument.get_id().as_str() == name || rendered.split(['<', '>', '[', ']', '|', '/']).any(|word| word == name)
     };
     let arguments = || command.get_positionals().filter(|argument| !argument.is_hide_set());
     if name.is_empty() || !arguments().any(has_name) {
@@ -31,17 +31,17 @@ pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
 /// enough for a command's few local options but yields false matches among the global options.
 pub(super) fn suggest(command: &Command, option: &str, suggestion: Option<String>) -> Option<String> {
     let name = option.strip_prefix("--")?;
-    let (global, own): (Vec<&Arg>, Vec<&Arg>) = command
+    let (global, local): (Vec<&Arg>, Vec<&Arg>) = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set())
         .partition(|argument| argument.is_global_set());
-    let (global, own) = (long_names(&global), long_names(&own));
-    if let Some(full_name) = complete_prefix(name, &own).or_else(|| complete_prefix(name, &global)) {
+    let (global, local) = (long_names(&global), long_names(&local));
+    if let Some(full_name) = complete_prefix(name, &local).or_else(|| complete_prefix(name, &global)) {
         return Some(format!("--{full_name}"));
     }
     suggestion.filter(|suggestion| {
-        let known = suggestion.trim_start_matches('-');
-        !global.contains(&known) || nearest(name, [known]).is_some()
+        let suggested_name = suggestion.trim_start_matches('-');
+        !global.contains(&suggested_name) || nearest(name, [suggested_name]).is_some()
     })
 }
 

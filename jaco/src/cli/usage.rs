@@ -27,7 +27,7 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], current_deployment: 
     let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
     let command = command_of(&usage);
     let first = |kind| error.get(kind).map(values).and_then(|values| values.into_iter().next());
-    let explained = match error.kind() {
+    let explanation = match error.kind() {
         ErrorKind::InvalidSubcommand
             if first(ContextKind::InvalidSubcommand)
                 .is_some_and(|word| command == "jaco rollout" && word == "undo") =>
@@ -63,7 +63,7 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], current_deployment: 
         ErrorKind::InvalidValue => unknown_value(error),
         _ => None,
     };
-    explained.unwrap_or_else(|| parser_text(&error.render().to_string()))
+    explanation.unwrap_or_else(|| parser_text(&error.render().to_string()))
 }
 
 /// Extracts the command from a usage line, such as `jaco node drain`.
@@ -115,9 +115,9 @@ fn suggest_for_option(command: &str, word: &str, suggestion: Option<String>) -> 
     if let Some(arguments) = options::arguments_for(&definition, word) {
         return Some(format!("pass the value as a positional argument: `{command} {arguments}`"));
     }
-    let meant =
-        options::suggest(&definition, word, suggestion).filter(|meant| !DESTRUCTIVE.contains(&meant.as_str()))?;
-    Some(format!("did you mean {meant}?"))
+    let suggested = options::suggest(&definition, word, suggestion)
+        .filter(|suggested| !DESTRUCTIVE.contains(&suggested.as_str()))?;
+    Some(format!("did you mean {suggested}?"))
 }
 
 /// Explains a value that is not one of the allowed values. Returns `None` if the value is missing.
@@ -129,7 +129,8 @@ fn unknown_value(error: &clap::Error) -> Option<String> {
     let mut possible = values(error.get(ContextKind::ValidValue)?);
     let last = possible.pop()?;
     let choice = if possible.is_empty() { last } else { format!("{} or {last}", possible.join(", ")) };
-    let tip = suggestion(error, ContextKind::SuggestedValue, &word).map(|meant| format!("; did you mean {meant}?"));
+    let tip =
+        suggestion(error, ContextKind::SuggestedValue, &word).map(|suggested| format!("; did you mean {suggested}?"));
     Some(format!("{name} must be {choice}, not {word:?}{}", tip.unwrap_or_default()))
 }
 
@@ -140,9 +141,9 @@ fn unexpected_argument(command: &str, word: &str, arguments: &[OsString], usage:
         return format!("`{command}` reads its text from a prompt, a pipe or --file, never from an argument");
     }
     let position = arguments.iter().position(|argument| argument == word).unwrap_or_default();
-    let before = position.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
-    let hint = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {
-        format!("specify a service as deployment/service: `{command} {before}/{word}`")
+    let previous = position.checked_sub(1).and_then(|previous| arguments[previous].to_str()).unwrap_or_default();
+    let hint = if usage.contains("/SERVICE") && !previous.is_empty() && !previous.contains(['/', '-']) {
+        format!("specify a service as deployment/service: `{command} {previous}/{word}`")
     } else if command == "jaco rollback" && word.parse::<u64>().is_ok() {
         format!("specify the revision as `--to {word}`")
     } else if command.ends_with("apply") || command.ends_with("validate") {
@@ -162,7 +163,9 @@ fn missing_arguments(command: &str, missing: &[String], current_deployment: &dyn
     let names = Vec::from_iter(missing.iter().map(readable)).join(" and ");
     let hint = match missing {
         [name] if name.starts_with("<DEPLOYMENT") => match current_deployment() {
-            Some(here) => format!("for the project in this directory ({here}), run `{command} {here}`"),
+            Some(deployment) => {
+                format!("for the project in this directory ({deployment}), run `{command} {deployment}`")
+            }
             None => "run `jaco get deployments` to list deployments".to_owned(),
         },
         [name] if name == "<REPLICA>" => "run `jaco get replicas` to list replicas".to_owned(),

@@ -142,9 +142,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Test { name } => {
             let request = TestAlertsRequest { name: name.clone().unwrap_or_default() };
-            let tested = client.alert_test(request, invocation.deadline(TEST_TIMEOUT)).await?;
-            let failure = alert::test_failure(&tested);
-            invocation.printer().show(&alert::tested(tested))?;
+            let response = client.alert_test(request, invocation.deadline(TEST_TIMEOUT)).await?;
+            let failure = alert::test_failure(&response);
+            invocation.printer().show(&alert::test_results(response))?;
             failure.map_or(Ok(()), |error| Err(error.into()))
         }
         Command::Silence { subject, length, end } => {

@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::files::builds::{BuildLocation, Builds};
 use crate::files::deployed::Candidates;
 use crate::files::manifest::{Texts, compose_directories, compose_project, read};
-use crate::files::paths::{MOUNTED_EMPTY, PathChoices, describe, missing, survey, to_wire};
+use crate::files::paths::{MOUNTED_EMPTY, PathChoices, describe, missing_path_error, scan_paths, to_wire};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
 use crate::text::{one_line, parse_duration};
@@ -112,8 +112,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         Err(failure) => (candidates.offline_choice(), Err(failure)),
     };
     let manifest = std::mem::take(&mut choice.manifest);
-    let unseen = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
-    print_remarks(invocation, &unseen(&manifest.remarks));
+    let unseen_remarks = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
+    print_remarks(invocation, &unseen_remarks(&manifest.remarks));
     let Some(texts) = manifest.texts else { return Err(rejection(manifest.errors)) };
     let (mut request, blobs, builds) = request(texts, &choice.populated_paths, arguments, invocation).await?;
     let client = client?;
@@ -133,9 +133,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let daemon_remarks = new_remarks(&manifest.remarks, &response)?;
     // Only the daemon's remarks about the files can repeat those of an earlier apply. The rest describe what this apply
     // does.
-    let (file_remarks, others): (Vec<_>, Vec<_>) =
+    let (file_remarks, action_remarks): (Vec<_>, Vec<_>) =
         daemon_remarks.into_iter().partition(|remark| remark.details.contains_key("feature"));
-    print_remarks(invocation, &[unseen(&file_remarks), others].concat());
+    print_remarks(invocation, &[unseen_remarks(&file_remarks), action_remarks].concat());
     if arguments.dry_run {
         if invocation.is_text_output() {
             for volume in &response.compose_volumes {
@@ -165,8 +165,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 /// Returns the file selection for the preview with this label. If the files do not name the original deployment, fails
 /// with their validation errors.
 fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) -> Result<Selection, Failure> {
-    if let Some(named) = files.for_preview(label, invocation.environment())? {
-        return Ok(named);
+    if let Some(preview_selection) = files.for_preview(label, invocation.environment())? {
+        return Ok(preview_selection);
     }
     let errors = read(&files.as_preview(), invocation.environment()).errors;
     if errors.is_empty() {
@@ -216,30 +216,30 @@ fn rejection(errors: Vec<UserError>) -> Failure {
 /// refers to.
 async fn request(
     texts: Texts,
-    filled: &BTreeSet<String>,
+    populated_paths: &BTreeSet<String>,
     arguments: &Arguments,
     invocation: &Invocation<'_>,
 ) -> Result<(ApplyRequest, Vec<Blob>, Builds), Failure> {
     let choices = arguments.paths.clone();
-    let (found, mut texts) = in_thread(move || (survey(&texts, choices, local_mounts), texts)).await?;
-    if !found.errors.is_empty() {
-        return Err(Failure::Errors(found.errors));
+    let (surveyed, mut texts) = in_thread(move || (scan_paths(&texts, choices, local_mounts), texts)).await?;
+    if !surveyed.errors.is_empty() {
+        return Err(Failure::Errors(surveyed.errors));
     }
-    found.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
-    for path in &found.missing {
+    surveyed.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
+    for path in &surveyed.missing {
         // A skipped build step must not replace a site with an empty directory.
-        if arguments.files.strict || filled.contains(path) {
-            return Err(missing(path, "; create it (an empty directory is allowed)").into());
+        if arguments.files.strict || populated_paths.contains(path) {
+            return Err(missing_path_error(path, "; create it (an empty directory is allowed)").into());
         }
-        invocation.warn(&missing(path, MOUNTED_EMPTY).message);
+        invocation.warn(&missing_path_error(path, MOUNTED_EMPTY).message);
         let separator = if texts.compose_yaml.ends_with('\n') { "" } else { "\n" };
         texts.compose_yaml.extend([separator, &empty_comment(path), "\n"]);
     }
-    if !found.plan.is_empty() && invocation.is_text_output() {
-        invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(describe))));
+    if !surveyed.plan.is_empty() && invocation.is_text_output() {
+        invocation.note(&crate::view::volume::plan(&Vec::from_iter(surveyed.plan.iter().map(describe))));
     }
-    let sent = |(path, content): (String, _)| {
-        let may_merge = found.merged.contains(&path);
+    let to_project_path = |(path, content): (String, _)| {
+        let may_merge = surveyed.merged.contains(&path);
         (path, ProjectPath { found: Some(to_wire(content)), may_merge })
     };
     let is_second = arguments.files.project_name.is_some() && arguments.preview.is_none();
@@ -267,17 +267,17 @@ async fn request(
         dry_run: arguments.dry_run,
         strict: arguments.files.strict,
         request_id: None,
-        paths: found.paths.into_iter().map(sent).collect(),
-        secrets: Some(SecretValues { values: found.secrets }),
+        paths: surveyed.paths.into_iter().map(to_project_path).collect(),
+        secrets: Some(SecretValues { values: surveyed.secrets }),
     };
     let builds = Builds::read(texts, arguments.build, arguments.paths.allow_outside, invocation).await?;
     request.builds = builds.inputs();
-    Ok((request, found.blobs, builds))
+    Ok((request, surveyed.blobs, builds))
 }
 
 /// Returns the daemon's notes and warnings, except those that the client already reported.
 fn new_remarks(local: &[Remark], response: &ApplyResponse) -> Result<Vec<Remark>, UserError> {
     let mut new = remarks(response.remarks.clone())?;
-    new.retain(|remark| !local.iter().any(|known| known.is_duplicate_of(remark)));
+    new.retain(|remark| !local.iter().any(|local_remark| local_remark.is_duplicate_of(remark)));
     Ok(new)
 }

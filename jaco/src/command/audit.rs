@@ -46,7 +46,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         after: None,
     };
     if arguments.follow {
-        return follow(&mut Log { request }, invocation, invocation.deadline_if_given()).await;
+        return follow(&mut AuditStream { request }, invocation, invocation.deadline_if_given()).await;
     }
     let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let client = invocation.connect().await?;
@@ -58,7 +58,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
                 ErrorCode::Unreachable,
                 format!(
                     "timed out after {} waiting for the audit log; use --timeout to wait longer",
-                    duration(deadline.length())
+                    duration(deadline.timeout())
                 ),
             )
             .into());
@@ -71,17 +71,17 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 }
 
 /// The audit log stream for `-f`. Its request tracks the current read position.
-struct Log {
+struct AuditStream {
     request: AuditQueryRequest,
 }
 
-impl Log {
+impl AuditStream {
     fn resume_after(&mut self, position: Option<AuditPosition>) {
         self.request.after = position.or(self.request.after);
     }
 }
 
-impl Resumable for Log {
+impl Resumable for AuditStream {
     type Message = AuditQueryResponse;
 
     const NAME: &'static str = "the audit event stream";

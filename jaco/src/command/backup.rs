@@ -133,18 +133,19 @@ async fn write(
     file: &Path,
     deadline: Deadline,
 ) -> Result<(Backup, BTreeMap<String, String>), UserError> {
-    let failed = |error: io::Error| cannot_write(file, &error);
-    file.file_name().ok_or_else(|| failed(io::ErrorKind::InvalidInput.into()))?;
-    let mut partial = Hashing::new(AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup").map_err(failed)?);
+    let write_error = |error: io::Error| cannot_write(file, &error);
+    file.file_name().ok_or_else(|| write_error(io::ErrorKind::InvalidInput.into()))?;
+    let mut partial =
+        Hashing::new(AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup").map_err(write_error)?);
     let mut chunks = client.backup(deadline).await?;
     let done = loop {
         let Some(next) = deadline.limit(chunks.next()).await else {
             let text =
-                format!("the backup timed out after {}s; use --timeout to wait longer", deadline.length().as_secs());
+                format!("the backup timed out after {}s; use --timeout to wait longer", deadline.timeout().as_secs());
             return Err(UserError::new(ErrorCode::Unreachable, text));
         };
         match next?.and_then(|message| message.part) {
-            Some(Part::Data(data)) => partial.write_all(&data).map_err(failed)?,
+            Some(Part::Data(data)) => partial.write_all(&data).map_err(write_error)?,
             Some(Part::Done(done)) => break done,
             None => return Err(transfer_error("the connection closed before the backup was complete")),
         }
@@ -153,7 +154,7 @@ async fn write(
     if (bytes, &sha256) != (done.bytes, &done.sha256) {
         return Err(transfer_error("the received data does not match its checksum"));
     }
-    partial.inner.commit(file, Durability::Full).map_err(failed)?;
+    partial.inner.commit(file, Durability::Full).map_err(write_error)?;
     let backup = Backup {
         path: file.display().to_string(),
         bytes,
@@ -186,8 +187,8 @@ pub fn destination_as_file(arguments: &[OsString]) -> Vec<OsString> {
     let mut words = Vec::with_capacity(arguments.len());
     let mut rest = arguments.iter().peekable();
     while let Some(word) = rest.next() {
-        let names_path = |value: &OsStr| value != "backup" && !value.to_str().is_some_and(is_format);
-        if (word == "--output" || word == "-o") && rest.peek().is_some_and(|value| names_path(value)) {
+        let is_path = |value: &OsStr| value != "backup" && !value.to_str().is_some_and(is_format);
+        if (word == "--output" || word == "-o") && rest.peek().is_some_and(|value| is_path(value)) {
             words.push("--file".into());
             continue;
         }

@@ -9,7 +9,7 @@ use jaco_proto::v1::{ClusterStatusRequest, InitRequest, InitResponse};
 use jaco_types::ErrorCode;
 
 use super::{BOOTSTRAP_TIMEOUT, SHORT_TIMEOUT};
-use crate::contexts::{PendingContext, Signed};
+use crate::contexts::{IssuedCertificates, PendingContext};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::systemd;
@@ -72,12 +72,12 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     let deadline = invocation.deadline(BOOTSTRAP_TIMEOUT);
     let client = invocation.connect_locally().await?;
     let token = secrets::new_token()?;
-    let recovery = secrets::new_recovery_key()?;
+    let recovery_key = secrets::new_recovery_key()?;
     let pending_context = arguments.context_file.as_deref().map(PendingContext::prepare).transpose()?;
     let request = InitRequest {
         name: arguments.name.clone(),
         operator_token_hash: token.hash().to_string(),
-        recovery_public_key: recovery.public().to_string(),
+        recovery_public_key: recovery_key.public().to_string(),
         operator_certificate_request: pending_context.as_ref().map(PendingContext::request).unwrap_or_default(),
     };
     let (response, ready) = match client.cluster_init(request, deadline).await {
@@ -106,15 +106,15 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     }
     let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
     let context = pending_context.map(|pending_context| pending_context.write(signed(&response)));
-    let written = matches!(context, Some(Ok(()))).then(|| arguments.context_file.clone()).flatten();
+    let written_path = matches!(context, Some(Ok(()))).then(|| arguments.context_file.clone()).flatten();
     let view = Initialized {
         cluster_id: response.cluster_id,
         cluster_name: response.cluster_name,
         operator_token: token.reveal().to_string(),
-        recovery_key: recovery.reveal().to_string(),
+        recovery_key: recovery_key.reveal().to_string(),
         ca_fingerprint: response.ca_fingerprint,
         systemd_enabled: unit.enabled,
-        context_file: written,
+        context_file: written_path,
         unit: unit.text,
     };
     invocation.printer().show(&view)?;
@@ -124,8 +124,8 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     Ok(ready?)
 }
 
-fn signed(response: &InitResponse) -> Signed {
-    Signed {
+fn signed(response: &InitResponse) -> IssuedCertificates {
+    IssuedCertificates {
         cluster_id: response.cluster_id.clone(),
         cluster_name: response.cluster_name.clone(),
         // The node certificate is valid for this address.

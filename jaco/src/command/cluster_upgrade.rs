@@ -25,8 +25,8 @@ pub async fn run(source: &Source, invocation: &Invocation<'_>) -> Result<(), Fai
     let mut rows = Vec::new();
     while let Some(hostname) = upgrade.next_node().await.map_err(UserError::from)? {
         let mut meter = Meter::new(&hostname, invocation);
-        let ended = upgrade.upgrade(&hostname, invocation.deadline(NODE_TIMEOUT), || meter.show("upgrading", 0)).await;
-        let UpgradeOutcome { from, to, .. } = ended.map_err(UserError::from)?;
+        let result = upgrade.upgrade(&hostname, invocation.deadline(NODE_TIMEOUT), || meter.show("upgrading", 0)).await;
+        let UpgradeOutcome { from, to, .. } = result.map_err(UserError::from)?;
         meter.finish();
         let cells = [hostname.clone(), from.clone(), to.clone()];
         rows.push((UpgradedNode { hostname, from, to }, cells));

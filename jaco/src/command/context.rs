@@ -90,17 +90,18 @@ fn check_same_credentials(clusters: &Clusters, new: &ContextFile) -> Result<(), 
     let ca_pem = existing.ca_cert_path.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
     let is_same_cluster = ca_pem.is_none_or(|ca_pem| ca_pem.trim() == new.ca_cert.trim());
     let identity = |certificate: Option<ClientCertificate>| certificate.map(|certificate| certificate.identity);
-    let before = identity(existing.client_certificate());
-    let after = identity(new.client_cert.as_deref().and_then(ClientCertificate::read));
+    let old_identity = identity(existing.client_certificate());
+    let new_identity = identity(new.client_cert.as_deref().and_then(ClientCertificate::read));
     let has_new_token = existing.token.is_some() && existing.token != new.token;
-    let of = |identity: Option<String>| identity.map(|identity| format!(" for {identity}")).unwrap_or_default();
-    let what = if !is_same_cluster {
+    let identity_suffix =
+        |identity: Option<String>| identity.map(|identity| format!(" for {identity}")).unwrap_or_default();
+    let difference = if !is_same_cluster {
         "for a different cluster, or from before the cluster CA was replaced".to_owned()
-    } else if before.is_some() && before != after {
+    } else if old_identity.is_some() && old_identity != new_identity {
         format!(
             "with a client certificate{}, but the imported context is{}",
-            of(before),
-            if after.is_some() { of(after) } else { " not certificate-based".to_owned() }
+            identity_suffix(old_identity),
+            if new_identity.is_some() { identity_suffix(new_identity) } else { " not certificate-based".to_owned() }
         )
     } else if has_new_token {
         "with a different token".to_owned()
@@ -108,7 +109,7 @@ fn check_same_credentials(clusters: &Clusters, new: &ContextFile) -> Result<(), 
         return Ok(());
     };
     let text = format!(
-        "context {} already exists {what}; import this one with --name <another name>, or overwrite the existing \
+        "context {} already exists {difference}; import this one with --name <another name>, or overwrite the existing \
          one with --replace",
         new.name
     );

@@ -41,7 +41,7 @@ struct Remote<'a> {
 }
 
 /// Parses a container path. As in `docker cp`, a path that starts with `.` or `/` is always local.
-fn remote(text: &str) -> Option<Remote<'_>> {
+fn parse_remote(text: &str) -> Option<Remote<'_>> {
     if text.starts_with(['.', '/']) {
         return None;
     }
@@ -54,16 +54,16 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
 }
 
 pub(super) async fn copy(
-    place: TargetKind,
+    target_kind: TargetKind,
     source: &str,
     destination: &str,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    match (remote(source), remote(destination)) {
-        (Some(from), None) => download(place, from, Path::new(destination), invocation).await,
-        (None, Some(to)) => upload(place, source, to, invocation).await,
+    match (parse_remote(source), parse_remote(destination)) {
+        (Some(from), None) => download(target_kind, from, Path::new(destination), invocation).await,
+        (None, Some(to)) => upload(target_kind, source, to, invocation).await,
         (Some(_), Some(_)) | (None, None) => {
-            let text = match place {
+            let text = match target_kind {
                 TargetKind::Replica => "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
                 TargetKind::Sandbox => "exactly one of the two paths must be in a sandbox, as in <id>:notes.txt",
             };
@@ -74,21 +74,21 @@ pub(super) async fn copy(
 
 /// Extracts into a staging directory next to the destination, so that an interrupted copy overwrites nothing.
 async fn download(
-    place: TargetKind,
+    target_kind: TargetKind,
     from: Remote<'_>,
     destination: &Path,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let Remote { target, path } = from;
-    let nameless = || {
+    let no_name_error = || {
         UserError::new(
             ErrorCode::Usage,
             format!("cannot copy {path}: the path does not end in a file or directory name"),
         )
     };
-    let name = Path::new(path).file_name().ok_or_else(nameless)?;
-    let becomes_child = destination.is_dir() && !path.ends_with(CONTENTS_SUFFIX);
-    let destination = if becomes_child { destination.join(name) } else { destination.to_owned() };
+    let name = Path::new(path).file_name().ok_or_else(no_name_error)?;
+    let copies_into_directory = destination.is_dir() && !path.ends_with(CONTENTS_SUFFIX);
+    let destination = if copies_into_directory { destination.join(name) } else { destination.to_owned() };
     let staging = tempfile::Builder::new()
         .prefix(".jaco-cp")
         .tempdir_in(destination.with_file_name(""))
@@ -98,8 +98,8 @@ async fn download(
     let action = Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string());
     let subject = format!("{target}:{path}");
     let mut transfer =
-        Transfer::start(&invocation.connect().await?, (place, target), action, &subject, invocation).await?;
-    match place {
+        Transfer::start(&invocation.connect().await?, (target_kind, target), action, &subject, invocation).await?;
+    match target_kind {
         TargetKind::Replica => {
             transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(dir)).await?;
         }
@@ -111,18 +111,23 @@ async fn download(
     Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local_error)?)
 }
 
-async fn upload(place: TargetKind, source: &str, to: Remote<'_>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+async fn upload(
+    target_kind: TargetKind,
+    source: &str,
+    to: Remote<'_>,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
     let absolute = Path::new(source).canonicalize().map_err(at_path(source)).map_err(local_error)?;
     let action = Action::CopyTo(to.path.to_owned());
     let mut transfer =
-        Transfer::start(&invocation.connect().await?, (place, to.target), action, source, invocation).await?;
+        Transfer::start(&invocation.connect().await?, (target_kind, to.target), action, source, invocation).await?;
     let requested_name = transfer.next().await?.unwrap_or_default();
     let name = if !requested_name.is_empty() {
         PathBuf::from(&*String::from_utf8_lossy(&requested_name))
     } else if !source.ends_with(CONTENTS_SUFFIX)
-        && let Some(own_name) = Path::new(source).file_name()
+        && let Some(source_name) = Path::new(source).file_name()
     {
-        PathBuf::from(own_name)
+        PathBuf::from(source_name)
     } else {
         PathBuf::from(".")
     };
@@ -139,7 +144,7 @@ fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
 
 /// Moves the copy into place. Symlinks are never followed, so a container cannot redirect the writes.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
-    let is_real_directory = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
+    let is_real_directory = |path: &Path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
     if is_real_directory(from) && is_real_directory(to) {
         for child in fs::read_dir(from)? {
             let child = child?;
@@ -157,8 +162,8 @@ mod tests {
 
     #[test]
     fn a_colon_makes_a_path_remote_unless_it_begins_as_a_local_one() {
-        assert_eq!(remote("shop/web:/a:b"), Some(Remote { target: "shop/web", path: "/a:b" }));
-        assert_eq!(["./a:b", "/a:b", "plain"].map(remote), [None, None, None]);
+        assert_eq!(parse_remote("shop/web:/a:b"), Some(Remote { target: "shop/web", path: "/a:b" }));
+        assert_eq!(["./a:b", "/a:b", "plain"].map(parse_remote), [None, None, None]);
     }
 
     #[test]

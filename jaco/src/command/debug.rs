@@ -64,7 +64,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         },
         connected => connected?,
     };
-    let target = Target::choose(arguments, &cluster.cluster_name)?;
+    let target = OutputFile::choose(arguments, &cluster.cluster_name)?;
     let targets = targets(&cluster, &arguments.nodes)?;
     let mut bundle = Bundle::new(&target.name, target.seconds);
     let nodes = collect_nodes(&client, targets, deadline, &mut bundle).await?;
@@ -72,14 +72,14 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         collect_cluster(&client, cluster, deadline, &mut bundle).await?;
     }
     if matches!(client.endpoint(), Endpoint::Socket(_)) {
-        collect_machine(invocation, &mut bundle).await?;
+        collect_host(invocation, &mut bundle).await?;
     }
     target.write(bundle, &client.endpoint().to_string(), nodes, invocation)
 }
 
 async fn connect(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(Client, ClusterStatusResponse), Failure> {
     let client = invocation.connect().await?;
-    let cluster = client.cluster_status(ClusterStatusRequest {}, within(deadline, STEP_TIMEOUT)).await?;
+    let cluster = client.cluster_status(ClusterStatusRequest {}, step_deadline(deadline, STEP_TIMEOUT)).await?;
     Ok((client, cluster))
 }
 
@@ -89,15 +89,15 @@ async fn collect_without_daemon(
     invocation: &Invocation<'_>,
     error: &UserError,
 ) -> Result<(), Failure> {
-    let target = Target::choose(arguments, "")?;
+    let target = OutputFile::choose(arguments, "")?;
     let mut bundle = Bundle::new(&target.name, target.seconds);
-    collect_machine(invocation, &mut bundle).await?;
+    collect_host(invocation, &mut bundle).await?;
     let node = Node { hostname: "this node".to_owned(), collected: false, error: Some(error.message.clone()) };
     target.write(bundle, "none: the daemon is not responding", vec![node], invocation)
 }
 
 /// The file that the bundle is written to.
-struct Target {
+struct OutputFile {
     path: PathBuf,
     /// Name of the top-level directory in the bundle.
     name: String,
@@ -105,9 +105,9 @@ struct Target {
     seconds: u64,
 }
 
-impl Target {
+impl OutputFile {
     /// Chooses the output file. Fails with `usage` if it already exists.
-    fn choose(arguments: &Arguments, cluster: &str) -> Result<Target, UserError> {
+    fn choose(arguments: &Arguments, cluster: &str) -> Result<OutputFile, UserError> {
         let seconds = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         let name = file_name(cluster, seconds);
         let path = arguments.file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
@@ -115,7 +115,7 @@ impl Target {
             let text = format!("--file {}: the file already exists", path.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", path.display()));
         }
-        Ok(Target { path, name, seconds })
+        Ok(OutputFile { path, name, seconds })
     }
 
     fn write(
@@ -149,8 +149,8 @@ impl Target {
 }
 
 /// Returns a deadline `timeout` from now, but no later than the command's deadline.
-fn within(deadline: Deadline, part: Duration) -> Deadline {
-    Deadline::after(deadline.left().map_or(part, |left| left.min(part)))
+fn step_deadline(deadline: Deadline, timeout: Duration) -> Deadline {
+    Deadline::after(deadline.remaining().map_or(timeout, |left| left.min(timeout)))
 }
 
 fn file_name(cluster: &str, seconds: u64) -> String {
@@ -161,16 +161,16 @@ fn file_name(cluster: &str, seconds: u64) -> String {
 }
 
 /// Returns the hostnames of the nodes to query. An empty name means the node that this client is connected to.
-fn targets(cluster: &ClusterStatusResponse, wanted: &[String]) -> Result<BTreeSet<String>, UserError> {
+fn targets(cluster: &ClusterStatusResponse, requested: &[String]) -> Result<BTreeSet<String>, UserError> {
     let known: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.hostname.as_str()).collect();
-    if let Some(unknown) = wanted.iter().find(|name| !known.contains(name.as_str())) {
+    if let Some(unknown) = requested.iter().find(|name| !known.contains(name.as_str())) {
         let text = format!("node {unknown} not found; run `jaco node list` to list nodes");
         return Err(UserError::new(ErrorCode::NodeNotFound, text).with("hostname", unknown));
     }
-    Ok(match (wanted, known.is_empty()) {
+    Ok(match (requested, known.is_empty()) {
         ([], true) => [String::new()].into(),
         ([], false) => known.into_iter().map(str::to_owned).collect(),
-        (wanted, _) => wanted.iter().cloned().collect(),
+        (requested, _) => requested.iter().cloned().collect(),
     })
 }
 
@@ -201,7 +201,7 @@ async fn collect_nodes(
 ) -> Result<Vec<Node>, UserError> {
     let mut queries = JoinSet::new();
     for target in targets {
-        queries.spawn(query_node(client.clone(), target, within(deadline, NODE_TIMEOUT)));
+        queries.spawn(query_node(client.clone(), target, step_deadline(deadline, NODE_TIMEOUT)));
     }
     let mut nodes = Vec::new();
     let mut auth_error = None;
@@ -249,11 +249,11 @@ async fn collect_cluster(
     bundle: &mut Bundle,
 ) -> Result<(), UserError> {
     add_result(bundle, "cluster/cluster", Cluster::try_from(cluster))?;
-    let status = client.status(StatusRequest::default(), within(deadline, STEP_TIMEOUT)).await;
+    let status = client.status(StatusRequest::default(), step_deadline(deadline, STEP_TIMEOUT)).await;
     add_result(bundle, "cluster/status", status.and_then(Status::try_from))?;
-    let replicas = client.get_replicas(GetReplicasRequest::default(), within(deadline, STEP_TIMEOUT)).await;
+    let replicas = client.get_replicas(GetReplicasRequest::default(), step_deadline(deadline, STEP_TIMEOUT)).await;
     add_result(bundle, "cluster/replicas", replicas.and_then(replica_detail::List::try_from))?;
-    add_result(bundle, "cluster/audit", events(client, within(deadline, STEP_TIMEOUT)).await)
+    add_result(bundle, "cluster/audit", events(client, step_deadline(deadline, STEP_TIMEOUT)).await)
 }
 
 /// Returns the newest audit events.
@@ -268,7 +268,7 @@ async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserE
 }
 
 /// Adds the `doctor` checks for this host, and the daemon's journal, which also covers its earlier runs.
-async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
+async fn collect_host(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
     let config = invocation.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: None, docker_socket: None };
     let timed_out = || UserError::new(ErrorCode::Unreachable, "the local host checks timed out");
@@ -296,9 +296,9 @@ mod tests {
 
     #[test]
     fn all_nodes_are_queried_unless_some_are_named() {
-        let chosen = |names: &[&str], wanted: &[&str]| {
-            let wanted: Vec<String> = wanted.iter().map(|name| (*name).to_owned()).collect();
-            targets(&cluster(names), &wanted).map(|found| found.into_iter().collect::<Vec<_>>().join(","))
+        let chosen = |names: &[&str], requested: &[&str]| {
+            let requested: Vec<String> = requested.iter().map(|name| (*name).to_owned()).collect();
+            targets(&cluster(names), &requested).map(|found| found.into_iter().collect::<Vec<_>>().join(","))
         };
         assert_eq!(chosen(&["n1", "n2"], &[]).unwrap(), "n1,n2");
         assert_eq!(chosen(&["n1", "n2"], &["n2", "n2"]).unwrap(), "n2");

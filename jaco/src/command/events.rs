@@ -55,7 +55,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
         service: target.map(|target| target.service.clone()).unwrap_or_default(),
     };
-    let mut log = Log::new(&client, status.clone(), arguments.since);
+    let mut log = EventReader::new(&client, status.clone(), arguments.since);
     if !arguments.follow {
         let deadline = invocation.deadline(NORMAL_TIMEOUT);
         let replicas = client.status(status, deadline).await?.replicas;
@@ -66,10 +66,10 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let mut printer = invocation.printer();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(Some(POLL_INTERVAL))).await else {
-            return Err(live::timed_out(deadline.length(), statuses.is_connected()).into());
+            return Err(live::timed_out(deadline.timeout(), statuses.is_connected()).into());
         };
         match log.new_events(&snapshot?.replicas, Deadline::after(REQUEST_TIMEOUT)).await {
-            Ok(news) => news.iter().try_for_each(|event| printer.item(event))?,
+            Ok(events) => events.iter().try_for_each(|event| printer.item(event))?,
             // The status stream waits until the daemon is reachable again, and the missed events are read then.
             Err(error) if is_transient(&error) => {}
             Err(error) => return Err(error.into()),
@@ -78,7 +78,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 }
 
 /// Reads events and tracks which ones were already printed.
-struct Log<'a> {
+struct EventReader<'a> {
     client: &'a Client,
     /// An empty name matches all deployments or all services.
     target: StatusRequest,
@@ -91,10 +91,10 @@ struct Log<'a> {
     printed: BTreeMap<String, u64>,
 }
 
-impl<'a> Log<'a> {
+impl<'a> EventReader<'a> {
     fn new(client: &'a Client, target: StatusRequest, since: Duration) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Log {
+        EventReader {
             client,
             target,
             since,

@@ -102,9 +102,9 @@ pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> R
 }
 
 pub(super) async fn start(
-    place: TargetKind,
+    target_kind: TargetKind,
     options: &Options,
-    what: ExecStart,
+    base_request: ExecStart,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let has_terminal = options.tty && (!options.interactive || io::stdin().is_terminal());
@@ -114,22 +114,22 @@ pub(super) async fn start(
     if !options.interactive && std::fs::metadata("/dev/stdin").is_ok_and(|input| input.is_file() && input.len() > 0) {
         invocation.warn("standard input is a file, but it is forwarded only with -i");
     }
-    let is_one_off = matches!(what.action, Some(exec_start::Action::Run(_)));
+    let is_one_off = matches!(base_request.action, Some(exec_start::Action::Run(_)));
     let start = ExecStart {
         stdin: options.interactive,
         terminal: has_terminal.then(|| raw_terminal::size().unwrap_or(DEFAULT_SIZE)),
         user: options.user.clone().unwrap_or_default(),
         working_dir: options.workdir.clone().unwrap_or_default(),
         environment: options.env.clone(),
-        ..what
+        ..base_request
     };
     let client = invocation.connect().await?;
-    let (sender, responses) = place.exec(&client, start, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let (sender, responses) = target_kind.exec(&client, start, invocation.deadline(NORMAL_TIMEOUT)).await?;
     // The terminal is restored when this function returns or is canceled, for example by SIGINT.
     let _raw = (has_terminal && options.interactive).then(RawTerminal::begin).transpose()?;
-    let sizes = has_terminal.then(|| sender.downgrade());
+    let resize_sender = has_terminal.then(|| sender.downgrade());
     // Without `-i`, only terminal resizes are sent. This sender keeps the request stream open for them.
-    let _open = (has_terminal && !options.interactive).then(|| sender.clone());
+    let _held_sender = (has_terminal && !options.interactive).then(|| sender.clone());
     if options.interactive {
         // A read from standard input cannot be canceled. In a separate thread, it does not prevent the process from
         // exiting.
@@ -137,7 +137,7 @@ pub(super) async fn start(
     } else {
         drop(sender);
     }
-    relay(responses, sizes, is_one_off).await
+    relay(responses, resize_sender, is_one_off).await
 }
 
 /// The size assumed for a terminal that does not report one.
@@ -165,7 +165,7 @@ fn send_input(sender: &Sender<ExecRequest>) {
 /// code.
 async fn relay(
     mut responses: Events<ExecResponse>,
-    sizes: Option<WeakSender<ExecRequest>>,
+    resize_sender: Option<WeakSender<ExecRequest>>,
     is_one_off: bool,
 ) -> Result<(), Failure> {
     let listen = |kind| signal(kind).map_err(|error| UserError::internal("cannot install a signal handler", error));
@@ -177,7 +177,7 @@ async fn relay(
         let response = tokio::select! {
             response = responses.next() => response,
             _ = resized.recv() => {
-                send_size(sizes.as_ref());
+                send_size(resize_sender.as_ref());
                 continue;
             }
             _ = hung_up.recv() => return Err(Failure::Code(EXIT_CODE_SIGHUP)),
@@ -208,9 +208,9 @@ fn write(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     out.flush()
 }
 
-fn send_size(sizes: Option<&WeakSender<ExecRequest>>) {
+fn send_size(resize_sender: Option<&WeakSender<ExecRequest>>) {
     let message = raw_terminal::size().map(exec_request::Message::Size);
-    if let Some(sender) = sizes.and_then(WeakSender::upgrade)
+    if let Some(sender) = resize_sender.and_then(WeakSender::upgrade)
         && message.is_some()
     {
         // The queue is full only while the command does not read its input. Waiting would delay

@@ -64,7 +64,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     match command {
         Command::List { target } => {
             let target = target.clone().unwrap_or_default();
-            let status = client.status(request(&target), invocation.deadline(NORMAL_TIMEOUT)).await?;
+            let status = client.status(job_request(&target), invocation.deadline(NORMAL_TIMEOUT)).await?;
             let listing = if target.service.is_empty() {
                 job::list(&status.jobs)
             } else {
@@ -90,8 +90,8 @@ async fn start(
     no_wait: bool,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let request = RunJobRequest { deployment: job.deployment.clone(), job: job.service.clone(), request_id: None };
-    let started = client.run_job(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let job_request = RunJobRequest { deployment: job.deployment.clone(), job: job.service.clone(), request_id: None };
+    let started = client.run_job(job_request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let name = format!("run {} of {}/{}", started.number, job.deployment, job.service);
     if no_wait {
         return invocation.printer().show(&Sentence::new(
@@ -117,7 +117,7 @@ async fn start(
 }
 
 /// Requests the whole deployment, because the job may belong to an aborted revision.
-fn request(job: &ServiceReference) -> StatusRequest {
+fn job_request(job: &ServiceReference) -> StatusRequest {
     StatusRequest { deployment: job.deployment.clone(), service: String::new() }
 }
 
@@ -149,7 +149,7 @@ async fn print_log(
     mut selector: RunSelector<'_>,
     invocation: &Invocation<'_>,
 ) -> Result<JobRun, Failure> {
-    let mut statuses = StatusStream::new(client, request(selector.job));
+    let mut statuses = StatusStream::new(client, job_request(selector.job));
     let mut log = RunLog::default();
     let mut printer = invocation.printer();
     let deadline = invocation.deadline_if_given();

@@ -167,8 +167,8 @@ impl Arguments {
             Some(Since::Time(from_ms)) => (Some(Duration::MAX), Some(from_ms)),
             None => ((self.tail.is_some() || self.is_search()).then_some(Duration::MAX), None),
         };
-        let begins_ms = from_ms.or_else(|| age.map(|age| crate::text::now_ms().saturating_sub(millis(age))));
-        if begins_ms.zip(self.until).is_some_and(|(begins_ms, until_ms)| until_ms <= begins_ms) {
+        let start_ms = from_ms.or_else(|| age.map(|age| crate::text::now_ms().saturating_sub(millis(age))));
+        if start_ms.zip(self.until).is_some_and(|(start_ms, until_ms)| until_ms <= start_ms) {
             return Err(UserError::new(
                 ErrorCode::Usage,
                 "--until must be later than --since, for example --since 2h --until 1h",
@@ -213,14 +213,14 @@ pub(super) async fn run_for_sandbox(
     let client = invocation.connect().await?;
     lines.is_sandbox = true;
     let deadline = if follow { invocation.deadline_if_given() } else { invocation.deadline(READ_TIMEOUT) };
-    let read = lines.read_existing(&client, deadline, invocation).await;
+    let result = lines.read_existing(&client, deadline, invocation).await;
     if follow {
-        return lines.follow_after(read, &client, invocation, deadline).await;
+        return lines.follow_after(result, &client, invocation, deadline).await;
     }
-    if read.is_ok() && lines.has_no_output() {
+    if result.is_ok() && lines.has_no_output() {
         invocation.note("Note: the log is empty; only the output of the template's `command` is logged");
     }
-    read
+    result
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -234,15 +234,15 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let client = invocation.connect().await?;
     let default_timeout = if arguments.is_search() { SEARCH_TIMEOUT } else { READ_TIMEOUT };
     let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(default_timeout) };
-    let mut read = lines.read_existing(&client, deadline, invocation).await;
-    if let Err(Failure::Errors(errors)) = &read
+    let mut result = lines.read_existing(&client, deadline, invocation).await;
+    if let Err(Failure::Errors(errors)) = &result
         && let [error] = errors.as_slice()
         && error.code == ErrorCode::DeploymentNotFound
         && target.service.is_empty()
     {
         let replicas =
             client.get_replicas(GetReplicasRequest::default(), invocation.deadline(NORMAL_TIMEOUT)).await?.replicas;
-        read = match replica_request(&lines.request, &replicas) {
+        result = match replica_request(&lines.request, &replicas) {
             Ok(request) => {
                 lines.request = request;
                 lines.read_existing(&client, deadline, invocation).await
@@ -250,13 +250,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
             Err(error) => return Err(with_hint_for_removed(error, arguments).into()),
         };
     }
-    if let Err(Failure::Errors(errors)) = &mut read {
+    if let Err(Failure::Errors(errors)) = &mut result {
         *errors = errors.drain(..).map(|error| with_hint_for_removed(error, arguments)).collect();
     }
     if arguments.follow {
-        return lines.follow_after(read, &client, invocation, deadline).await;
+        return lines.follow_after(result, &client, invocation, deadline).await;
     }
-    read?;
+    result?;
     if lines.has_printed_nothing() && arguments.is_search() {
         invocation
             .note(&format!("Note: no stored log lines match{}", arguments.hint_for_no_match(crate::text::now_ms())));

@@ -13,7 +13,7 @@ use jaco_proto::v1::{
     SetLogLevelRequest,
 };
 
-use self::join::{JoinArguments, parse_validity};
+use self::join::{JoinArguments, parse_ttl};
 use super::{SHORT_TIMEOUT, WAIT_TIMEOUT};
 use crate::confirmation::Countdown;
 use crate::failure::Failure;
@@ -30,7 +30,7 @@ pub enum Command {
     /// Create a token that allows one node to join.
     IssueJoinToken {
         /// Token lifetime, at most 7d.
-        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_validity)]
+        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_ttl)]
         ttl: Duration,
         /// Also print the cluster CA certificate.
         #[arg(long)]
@@ -162,8 +162,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 "Node {hostname} is cordoned: no new replicas are scheduled on it until `jaco node uncordon \
                  {hostname}`"
             );
-            let facts = Cordoned { hostname: hostname.clone(), schedulable: false };
-            invocation.printer().show(&Sentence::new(text, hostname, &facts))
+            let view = Cordoned { hostname: hostname.clone(), schedulable: false };
+            invocation.printer().show(&Sentence::new(text, hostname, &view))
         }
         Command::Drain { hostname, force, no_wait, countdown } => {
             drain::run(hostname, DrainOptions { force: *force, waits: !no_wait }, *countdown, invocation).await

@@ -82,7 +82,7 @@ pub async fn run(
                 let started = start();
                 connections.push(async move { relay(stream, started.await?).await });
             }
-            Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
+            Some(result) = connections.next() => result.unwrap_or_else(|error| invocation.warn(&error.message)),
         }
     }
 }
@@ -104,7 +104,7 @@ async fn relay(stream: TcpStream, mut transfer: Transfer) -> Result<(), UserErro
         Ok(())
     };
     tokio::select! {
-        ended = receive => ended,
+        result = receive => result,
         never = send => never,
     }
 }

@@ -22,16 +22,17 @@ pub async fn run(Arguments { image }: &Arguments, invocation: &Invocation<'_>) -
     let client = invocation.connect().await?;
     let (repository, tag) = repository_and_tag(image);
     let start = PushStart { image: image.clone(), ..Default::default() };
-    let sent = push(&client, &format!("{repository}:{tag}"), start, invocation).await.map_err(|error| {
+    let summary = push(&client, &format!("{repository}:{tag}"), start, invocation).await.map_err(|error| {
         UserError { message: format!("cannot push {image:.80}: {}", error.message), ..error }.with("image", image)
     })?;
-    let text = format!("{sent}\nPushed {} as {:.19}; the next apply will use it.", one_line(image), sent.pushed.digest);
-    let facts = Push {
+    let text =
+        format!("{summary}\nPushed {} as {:.19}; the next apply will use it.", one_line(image), summary.pushed.digest);
+    let view = Push {
         image: image.clone(),
-        digest: sent.pushed.digest,
-        layers: sent.layers,
-        sent_layers: sent.sent_layers,
-        sent_bytes: sent.sent_bytes,
+        digest: summary.pushed.digest,
+        layers: summary.layers,
+        sent_layers: summary.sent_layers,
+        sent_bytes: summary.sent_bytes,
     };
-    invocation.printer().show(&Sentence::new(text, &facts.digest, &facts))
+    invocation.printer().show(&Sentence::new(text, &view.digest, &view))
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::restore::show;
+use super::restore::show_jacod_result;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::backup::Recovered;
@@ -29,6 +29,6 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         invocation.warn(WARNING);
     }
     let flags = [(arguments.yes, "--yes"), (arguments.old_nodes_are_off, "--old-nodes-are-off")];
-    let given = flags.into_iter().filter(|(given, _)| *given).map(|(_, flag)| flag.into());
-    show::<Recovered>(std::iter::once("recover".into()).chain(given).collect(), invocation).await
+    let passed = flags.into_iter().filter(|(passed, _)| *passed).map(|(_, flag)| flag.into());
+    show_jacod_result::<Recovered>(std::iter::once("recover".into()).chain(passed).collect(), invocation).await
 }

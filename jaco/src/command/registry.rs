@@ -57,8 +57,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let login = client.registry_login(request, invocation.deadline(SHORT_TIMEOUT)).await?;
             let text = format!("Stored credential for {} (user {username})", login.registry);
             let updated_at = timestamp(login.updated_at_ms);
-            let facts = Login { registry: login.registry, username: login.username, updated_at };
-            invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
+            let view = Login { registry: login.registry, username: login.username, updated_at };
+            invocation.printer().show(&Sentence::new(text, &view.registry, &view))
         }
         Command::Logout { registry } => {
             let response = client
@@ -72,8 +72,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 if response.removed { "Removed" } else { "There is no" },
                 response.name
             );
-            let facts = Logout { registry: response.name, removed: response.removed };
-            invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
+            let view = Logout { registry: response.name, removed: response.removed };
+            invocation.printer().show(&Sentence::new(text, &view.registry, &view))
         }
         Command::List => invocation.printer().show(&credentials::logins(
             client.registry_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?.logins,

@@ -48,24 +48,24 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let (Some(input), Some(hostname)) = (&arguments.input, &arguments.name) else {
         return repository::run(arguments, invocation).await;
     };
-    let found = LocatedBackup::at(input)?;
-    let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
+    let backup = LocatedBackup::at(input)?;
+    let mut jacod_arguments: Vec<OsString> = vec!["restore".into(), "--input".into(), backup.state().into()];
     // Pass the flag and its value as one argument, so that a name that starts with a hyphen is not parsed as a flag.
     let mut name = OsString::from("--name=");
     name.push(hostname);
-    words.push(name);
-    words.extend(["--recovery-key-file".into(), arguments.recovery_key_file.clone().into()]);
-    let images = found.path.join(jaco_backup_sets::set::IMAGES);
-    if found.is_set && images.is_dir() {
-        words.extend(["--images".into(), images.into()]);
+    jacod_arguments.push(name);
+    jacod_arguments.extend(["--recovery-key-file".into(), arguments.recovery_key_file.clone().into()]);
+    let images = backup.path.join(jaco_backup_sets::set::IMAGES);
+    if backup.is_set && images.is_dir() {
+        jacod_arguments.extend(["--images".into(), images.into()]);
     }
     if arguments.old_nodes_are_off {
-        words.push("--old-nodes-are-off".into());
+        jacod_arguments.push("--old-nodes-are-off".into());
     }
-    let restored: Restored = run_jacod(words).await?;
+    let restored: Restored = run_jacod(jacod_arguments).await?;
     let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
-    if found.path != *input {
-        invocation.note(&format!("Used the newest backup in the directory: {}.", found.path.display()));
+    if backup.path != *input {
+        invocation.note(&format!("Used the newest backup in the directory: {}.", backup.path.display()));
     }
     invocation.note(&unit.text);
     invocation.printer().show(&restored)
@@ -88,42 +88,45 @@ struct OutputError {
 }
 
 /// Runs `jacod` with these arguments and prints its result. `jacod` inherits standard error.
-pub(super) async fn show<T: Printable + DeserializeOwned>(
-    words: Vec<OsString>,
+pub(super) async fn show_jacod_result<T: Printable + DeserializeOwned>(
+    jacod_arguments: Vec<OsString>,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    invocation.printer().show(&run_jacod::<T>(words).await?)
+    invocation.printer().show(&run_jacod::<T>(jacod_arguments).await?)
 }
 
 /// Runs `jacod` with these arguments and returns its result.
-pub(super) async fn run_jacod<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, UserError> {
-    run_jacod_with_input(words, None).await
+pub(super) async fn run_jacod<T: DeserializeOwned>(jacod_arguments: Vec<OsString>) -> Result<T, UserError> {
+    run_jacod_with_input(jacod_arguments, None).await
 }
 
 /// Like [`run_jacod`], but also writes `input` to standard input.
 async fn run_jacod_with_input<T: DeserializeOwned>(
-    mut words: Vec<OsString>,
+    mut jacod_arguments: Vec<OsString>,
     input: Option<&[u8]>,
 ) -> Result<T, UserError> {
-    words.push("--json".into());
-    let executable = crate::subprocess::daemon();
+    jacod_arguments.push("--json".into());
+    let executable = crate::subprocess::daemon_path();
     let mut command = tokio::process::Command::new(&executable);
-    command.args(&words).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).stdout(Stdio::piped());
-    let cannot_start = |error| UserError::internal(format!("cannot start {}", executable.display()), error);
-    let mut child = command.spawn().map_err(cannot_start)?;
+    command
+        .args(&jacod_arguments)
+        .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
+        .stdout(Stdio::piped());
+    let spawn_error = |error| UserError::internal(format!("cannot start {}", executable.display()), error);
+    let mut child = command.spawn().map_err(spawn_error)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
         // If `jacod` does not read its input, it has failed and reports the reason itself.
         stdin.write_all(input).await.ok();
     }
-    let output = child.wait_with_output().await.map_err(cannot_start)?;
-    read(&output.stdout).unwrap_or_else(|| {
+    let output = child.wait_with_output().await.map_err(spawn_error)?;
+    parse_output(&output.stdout).unwrap_or_else(|| {
         Err(UserError::internal(format!("{} exited without a result", executable.display()), output.status))
     })
 }
 
 /// Parses the output of `jacod`. Returns `None` if it is invalid, in which case `jacod` has written the reason to
 /// standard error.
-fn read<T: DeserializeOwned>(output: &[u8]) -> Option<Result<T, UserError>> {
+fn parse_output<T: DeserializeOwned>(output: &[u8]) -> Option<Result<T, UserError>> {
     match serde_json::from_slice(output).ok()? {
         Output::Result(result) => Some(Ok(result)),
         Output::Error(OutputError { code, message, details }) => {
@@ -139,13 +142,15 @@ mod tests {
 
     #[test]
     fn results_and_errors_are_read() {
-        let error =
-            read::<Restored>(br#"{"error":{"code":"restore_not_empty","message":"m","details":{"data_dir":"/d"}}}"#);
+        let error = parse_output::<Restored>(
+            br#"{"error":{"code":"restore_not_empty","message":"m","details":{"data_dir":"/d"}}}"#,
+        );
         let error = error.unwrap().unwrap_err();
         assert_eq!((error.code, error.details["data_dir"].as_str()), (ErrorCode::RestoreNotEmpty, "/d"));
-        let result =
-            read::<Restored>(br#"{"result":{"data_dir":"/d","cluster_id":"c","snapshot_index":1,"hostname":"a"}}"#);
+        let result = parse_output::<Restored>(
+            br#"{"result":{"data_dir":"/d","cluster_id":"c","snapshot_index":1,"hostname":"a"}}"#,
+        );
         assert_eq!(result.unwrap().unwrap().hostname, "a");
-        assert!(read::<Restored>(b"Killed").is_none());
+        assert!(parse_output::<Restored>(b"Killed").is_none());
     }
 }

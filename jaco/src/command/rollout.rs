@@ -41,7 +41,7 @@ pub struct RolloutSelector {
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (selector, command, done, state) = match command {
+    let (selector, command, verb, state) = match command {
         Command::Status { target, wait } => return status(target.clone().unwrap_or_default(), *wait, invocation).await,
         Command::Pause(selector) => (selector, RolloutCommand::Pause, "Paused", "paused"),
         Command::Resume(selector) => (selector, RolloutCommand::Resume, "Resumed", "in_progress"),
@@ -55,9 +55,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         ..Default::default()
     };
     invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
-    let text = format!("{done} the rollout; see `jaco rollout status {deployment}`.");
-    let facts = RolloutChanged { deployment, state };
-    invocation.printer().show(&Sentence::new(text, &facts.deployment, &facts))
+    let text = format!("{verb} the rollout; see `jaco rollout status {deployment}`.");
+    let view = RolloutChanged { deployment, state };
+    invocation.printer().show(&Sentence::new(text, &view.deployment, &view))
 }
 
 async fn status(

@@ -133,8 +133,8 @@ impl Create {
                 )
             }),
         };
-        let named = self.template.as_deref().unwrap_or_default();
-        let (deployment, template) = named.split_once('/').unwrap_or(("", named));
+        let template_name = self.template.as_deref().unwrap_or_default();
+        let (deployment, template) = template_name.split_once('/').unwrap_or(("", template_name));
         Ok(CreateSandboxRequest {
             deployment: deployment.to_owned(),
             template: template.to_owned(),

@@ -53,13 +53,13 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 request_id: None,
             };
             let restarted = client.secret_set(request, invocation.deadline(NORMAL_TIMEOUT)).await?.restarted;
-            let more = if restarted.is_empty() {
+            let restart_note = if restarted.is_empty() {
                 String::new()
             } else {
                 format!(" Replacing the containers that use it in {}.", restarted.join(", "))
             };
-            let facts = SecretStored { secret: name.clone(), restarted };
-            invocation.printer().show(&Sentence::new(format!("Stored secret {name}.{more}"), name, &facts))
+            let view = SecretStored { secret: name.clone(), restarted };
+            invocation.printer().show(&Sentence::new(format!("Stored secret {name}.{restart_note}"), name, &view))
         }
         Command::List => invocation.printer().show(&credentials::secrets(
             client.secret_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?.secrets,
@@ -71,8 +71,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                     invocation.deadline(NORMAL_TIMEOUT),
                 )
                 .await?;
-            let facts = SecretRemoved { secret: name.clone() };
-            invocation.printer().show(&Sentence::new(format!("Removed secret {name}."), name, &facts))
+            let view = SecretRemoved { secret: name.clone() };
+            invocation.printer().show(&Sentence::new(format!("Removed secret {name}."), name, &view))
         }
     }
 }

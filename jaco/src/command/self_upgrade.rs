@@ -55,14 +55,14 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         allow_downgrade: *allow_downgrade,
         on_package: if arguments.force { OnPackage::Overwrite } else { OnPackage::Reject },
         without_quorum: arguments.force,
-        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).length(),
+        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).timeout(),
         request_id: None,
     };
     install(&request, &layout(arguments.prefix.as_deref())?, invocation).await
 }
 
 /// Performs the upgrade that `jaco cluster upgrade` requested for this node, if any.
-pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub async fn run_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect_locally().await?;
     let latest = client.get_upgrade(GetUpgradeRequest {}, Deadline::after(NORMAL_TIMEOUT)).await?.upgrade;
     let Some(upgrade) = latest else { return Ok(()) };
@@ -75,15 +75,15 @@ pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
         allow_downgrade: upgrade.allow_downgrade,
         on_package: OnPackage::InstallPackage,
         without_quorum: false,
-        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).length(),
+        download_timeout: invocation.deadline(DOWNLOAD_TIMEOUT).timeout(),
         request_id: Some(upgrade.id),
     };
     install(&request, &layout(None)?, invocation).await
 }
 
 /// Restarts the daemon after a package replaced the binaries.
-pub async fn after_package(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let lock_timeout = invocation.deadline(LOCK_TIMEOUT).length();
+pub async fn restart_after_package(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let lock_timeout = invocation.deadline(LOCK_TIMEOUT).timeout();
     let outcome = jaco_upgrade::restart_after_package(lock_timeout, &layout(None)?, &LocalHost(invocation)).await?;
     invocation.printer().show(&Upgraded::from(outcome))
 }
@@ -97,6 +97,6 @@ async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation
 fn layout(directory: Option<&Path>) -> Result<Layout, UserError> {
     match directory {
         Some(directory) => Layout::of_this_node(directory),
-        None => Layout::of_this_node(&subprocess::daemon().with_file_name("")),
+        None => Layout::of_this_node(&subprocess::daemon_path().with_file_name("")),
     }
 }

@@ -124,12 +124,12 @@ fn parse_counts(words: &[String], default: Option<u32>) -> Result<(String, BTree
             None => (word.as_str(), None),
         };
         let service = match name.split_once('/') {
-            Some((owner, service)) if deployment.is_none_or(|known| known == owner) => {
-                deployment = Some(owner);
+            Some((prefix, service)) if deployment.is_none_or(|current| current == prefix) => {
+                deployment = Some(prefix);
                 service
             }
-            Some((owner, _)) => {
-                return Err(usage(format!("{owner} is a different deployment; scale one deployment at a time")));
+            Some((prefix, _)) => {
+                return Err(usage(format!("{prefix} is a different deployment; scale one deployment at a time")));
             }
             None if deployment.is_none() && count.is_none() => {
                 deployment = Some(name);
@@ -149,13 +149,13 @@ fn parse_counts(words: &[String], default: Option<u32>) -> Result<(String, BTree
     if services.is_empty() {
         return Err(usage(format!("specify a service of {deployment} and its replica count, {}", example("web"))));
     }
-    let numbered = services.into_iter().map(|(service, count)| {
+    let counts = services.into_iter().map(|(service, count)| {
         let count = count.or(default);
         let count =
             count.ok_or_else(|| usage(format!("specify the replica count for {service}, {}", example(service))))?;
         Ok((service.to_owned(), count))
     });
-    Ok((deployment.to_owned(), numbered.collect::<Result<_, UserError>>()?))
+    Ok((deployment.to_owned(), counts.collect::<Result<_, UserError>>()?))
 }
 
 fn parse_count(word: &str, text: &str) -> Result<u32, UserError> {

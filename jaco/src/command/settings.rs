@@ -65,7 +65,7 @@ pub async fn show(invocation: &Invocation<'_>) -> Result<(), Failure> {
 }
 
 pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let values: BTreeMap<_, _> = arguments.settings.iter().map(|text| read(text)).collect::<Result<_, _>>()?;
+    let values: BTreeMap<_, _> = arguments.settings.iter().map(|text| parse_setting(text)).collect::<Result<_, _>>()?;
     let request = SetSettingsRequest { values: values.clone(), request_id: None };
     let mut response = invocation.connect().await?.set_settings(request, invocation.deadline(NORMAL_TIMEOUT)).await?;
     response.values.retain(|key, _| values.contains_key(key));
@@ -73,7 +73,7 @@ pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 }
 
 /// Parses one `KEY=VALUE` argument. Errors do not echo it, because it may be a secret passed instead of a file path.
-fn read(text: &str) -> Result<(String, String), UserError> {
+fn parse_setting(text: &str) -> Result<(String, String), UserError> {
     let usage = |text| UserError::new(ErrorCode::Usage, text);
     let (key, value) = text.split_once('=').ok_or_else(|| usage("each setting must have the form KEY=VALUE"))?;
     let value = match key {

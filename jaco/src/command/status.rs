@@ -58,7 +58,7 @@ async fn watch(invocation: &Invocation<'_>, mut statuses: StatusStream<'_>) -> R
     let mut shown: Option<Status> = None;
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(None)).await else {
-            return Err(timed_out(deadline.length(), statuses.is_connected()).into());
+            return Err(timed_out(deadline.timeout(), statuses.is_connected()).into());
         };
         let status = Status::try_from(snapshot?)?;
         if shown.as_ref() == Some(&status) {

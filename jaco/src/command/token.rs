@@ -12,7 +12,7 @@ use jaco_proto::v1::{
 use jaco_types::{DeploymentLimit, ErrorCode, UserError};
 
 use super::SHORT_TIMEOUT;
-use crate::contexts::{PendingContext, Signed};
+use crate::contexts::{IssuedCertificates, PendingContext};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::private_file;
@@ -109,12 +109,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 
 /// A client certificate that is not signed yet. Its key is written first, so that no certificate is issued for a key
 /// that cannot be saved.
-struct Pending<'a> {
+struct PendingCertificateFiles<'a> {
     directory: &'a Path,
-    order: PendingCertificate,
+    pending_request: PendingCertificate,
 }
 
-impl<'a> Pending<'a> {
+impl<'a> PendingCertificateFiles<'a> {
     fn prepare(directory: &'a Path) -> Result<Self, UserError> {
         let key = directory.join("client.key");
         if key.exists() {
@@ -122,9 +122,9 @@ impl<'a> Pending<'a> {
             return Err(UserError::new(ErrorCode::Usage, text).with("path", key.display()));
         }
         private_file::create_directory(directory)?;
-        let order = PendingCertificate::new()?;
-        private_file::write(&key, order.key_pem())?;
-        Ok(Pending { directory, order })
+        let pending_request = PendingCertificate::new()?;
+        private_file::write(&key, pending_request.key_pem())?;
+        Ok(PendingCertificateFiles { directory, pending_request })
     }
 
     fn finish(&self, response: &IssueTokenResponse) -> Result<(), UserError> {
@@ -146,17 +146,18 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
     let wire_role = v1::Role::from(arguments.role).into();
     let client = invocation.connect().await?;
     let token = secrets::new_token()?;
-    let pending = arguments.certificate.as_deref().map(Pending::prepare).transpose()?;
+    let pending = arguments.certificate.as_deref().map(PendingCertificateFiles::prepare).transpose()?;
     let context = match arguments.context_file.as_deref() {
         None => None,
         Some(path) => {
-            let order = PendingContext::prepare(path)?;
+            let pending_request = PendingContext::prepare(path)?;
             let cluster = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
-            Some((order, cluster))
+            Some((pending_request, cluster))
         }
     };
-    let certificate_request = pending.as_ref().map(|pending| pending.order.request());
-    let certificate_request = certificate_request.or_else(|| context.as_ref().map(|(order, _)| order.request()));
+    let certificate_request = pending.as_ref().map(|pending| pending.pending_request.request());
+    let certificate_request =
+        certificate_request.or_else(|| context.as_ref().map(|(pending_request, _)| pending_request.request()));
     let request = IssueTokenRequest {
         identity: arguments.name.clone(),
         token_hash: token.hash().to_string(),
@@ -180,8 +181,9 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
             return Err(error.into());
         }
     };
-    let written = pending.map_or(Ok(()), |pending| pending.finish(&response));
-    let written = written.and(context.map_or(Ok(()), |(order, cluster)| order.write(signed(cluster, &response))));
+    let write_result = pending.map_or(Ok(()), |pending| pending.finish(&response));
+    let write_result = write_result
+        .and(context.map_or(Ok(()), |(pending_request, cluster)| pending_request.write(signed(cluster, &response))));
     let view = Issued {
         identity: response.identity,
         token: token.reveal().to_string(),
@@ -190,7 +192,7 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         role: role(response.role)?,
         deployments,
         certificate_dir: arguments.certificate.clone(),
-        context_file: if written.is_ok() { arguments.context_file.clone() } else { None },
+        context_file: if write_result.is_ok() { arguments.context_file.clone() } else { None },
     };
     invocation.printer().show(&view)?;
     if limit.is_limited() {
@@ -198,11 +200,11 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
     } else {
         invocation.note(&format!("{} {}", view.identity, describe_permissions(arguments.role)));
     }
-    Ok(written?)
+    Ok(write_result?)
 }
 
-fn signed(cluster: ClusterStatusResponse, response: &IssueTokenResponse) -> Signed {
-    Signed {
+fn signed(cluster: ClusterStatusResponse, response: &IssueTokenResponse) -> IssuedCertificates {
+    IssuedCertificates {
         cluster_id: cluster.cluster_id,
         cluster_name: cluster.cluster_name,
         servers: cluster.nodes.into_iter().map(|node| node.grpc_address).collect(),

@@ -90,14 +90,14 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         && !invocation.is_quiet();
     let ((sender, states), connected) = (watch::channel(first), watch::Sender::new(true));
     let connection = connected.subscribe();
-    let shown = async {
-        if is_live { live::show(states, connection, invocation, text).await } else { print(states, invocation).await }
+    let display = async {
+        if is_live { live::show(states, connection, invocation, render).await } else { print(states, invocation).await }
     };
     let deadline = invocation.deadline_if_given();
-    let on_timeout = || Err(live::timed_out(deadline.length(), *connected.borrow()));
+    let on_timeout = || Err(live::timed_out(deadline.timeout(), *connected.borrow()));
     tokio::select! {
-        followed = deadline.limit(reader.poll(&sender, &connected)) => followed.unwrap_or_else(on_timeout).map_err(Failure::from),
-        shown = shown => shown,
+        result = deadline.limit(reader.poll(&sender, &connected)) => result.unwrap_or_else(on_timeout).map_err(Failure::from),
+        display = display => display,
     }
 }
 
@@ -173,6 +173,6 @@ async fn print(mut states: watch::Receiver<Usage>, invocation: &Invocation<'_>) 
     }
 }
 
-fn text(usage: &Usage, filter: &str, screen: &Screen) -> String {
+fn render(usage: &Usage, filter: &str, screen: &Screen) -> String {
     if filter.is_empty() { usage.on_screen(screen) } else { usage.matching(filter).on_screen(screen) }
 }

@@ -70,7 +70,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         shown.map(|()| url)
     };
     let first = show_link("This one-time link opens the dashboard. Press Ctrl-C to end the session.")?;
-    let _opened = if arguments.no_browser { None } else { browser::open(&first, invocation.environment()) };
+    let _redirect_file = if arguments.no_browser { None } else { browser::open(&first, invocation.environment()) };
     let mut serving = pin!(relay.serve(&listeners));
     let mut logins = relay.links();
     loop {

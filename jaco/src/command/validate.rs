@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::print_remarks;
 use crate::failure::Failure;
 use crate::files::manifest::{read, read_compose};
-use crate::files::paths::{MOUNTED_EMPTY, PathChoices, missing, survey};
+use crate::files::paths::{MOUNTED_EMPTY, PathChoices, missing_path_error, scan_paths};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
 use crate::printer::{Format, Printable};
@@ -73,7 +73,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let only_compose = !files.has_paths() && !files.compose.is_empty();
     let read = if only_compose { read_compose } else { read };
     let mut manifest = read(&files, invocation.environment());
-    if !manifest.errors.is_empty() && !manifest.is_chosen && files.reading.is_none() {
+    if !manifest.errors.is_empty() && !manifest.is_mode_explicit && files.reading.is_none() {
         // These files may be valid in the earlier parsing mode, and only the cluster records which mode a deployment
         // uses.
         files.reading = Some(jaco_manifest::ParsingMode::Earlier);
@@ -87,9 +87,11 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         }
     }
     // Files such as certificates are often created after validation, so problems with them are only warnings here.
-    let paths = manifest.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
+    let paths = manifest.texts.as_ref().map(|texts| scan_paths(texts, PathChoices::default(), Vec::new));
     let paths = paths.unwrap_or_default();
-    for problem in paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing(path, MOUNTED_EMPTY))) {
+    for problem in
+        paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing_path_error(path, MOUNTED_EMPTY)))
+    {
         if files.strict {
             manifest.errors.push(problem);
         } else {
@@ -101,12 +103,13 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
             });
         }
     }
-    let of = |severity: &str| manifest.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
+    let findings =
+        |severity: &str| manifest.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
     let validation = Validation {
         valid: manifest.errors.is_empty(),
         errors: manifest.errors.iter().map(Finding::from).collect(),
-        warnings: of("warning"),
-        notes: of("note"),
+        warnings: findings("warning"),
+        notes: findings("note"),
     };
     invocation.printer().show(&validation)?;
     if invocation.format() == Format::Table {

@@ -84,23 +84,24 @@ pub enum Command {
 }
 
 /// Returns the copy that a command refers to, and prints any warnings about it.
-fn find_for<'a>(
-    choice: &VolumeSelector,
-    listed: &'a ListVolumesResponse,
+fn find_copy<'a>(
+    selector: &VolumeSelector,
+    listing: &'a ListVolumesResponse,
     command: VolumeCommand<'_>,
     invocation: &Invocation<'_>,
 ) -> Result<&'a Volume, UserError> {
     let is_removal = command == VolumeCommand::Remove;
-    let takes_replaced = is_removal || command == VolumeCommand::Backup;
-    if takes_replaced && let Ok(replaced) = choice.find(&listed.replaced) {
+    let accepts_replaced = is_removal || command == VolumeCommand::Backup;
+    if accepts_replaced && let Ok(replaced) = selector.find(&listing.replaced) {
         return Ok(replaced);
     }
     // A removal must not default to the copy in use, because the user may mean one that a move left behind.
-    let found = if is_removal { choice.find(&listed.volumes) } else { choice.find_preferring_used(&listed.volumes) };
+    let found =
+        if is_removal { selector.find(&listing.volumes) } else { selector.find_preferring_used(&listing.volumes) };
     let volume = match found {
         Ok(volume) => volume,
         Err(error) if error.code == ErrorCode::VolumeNotFound => {
-            return Err(choice.missing_error(listed).unwrap_or(error));
+            return Err(selector.missing_error(listing).unwrap_or(error));
         }
         Err(error) => return Err(error),
     };
@@ -112,9 +113,9 @@ fn find_for<'a>(
             volume.host
         ));
     }
-    let may_mean_unlisted_copy = choice.node.is_none() && !listed.unanswered.is_empty();
-    let must_be_sure = is_removal || !is_used;
-    if may_mean_unlisted_copy && must_be_sure {
+    let may_mean_unlisted_copy = selector.node.is_none() && !listing.unanswered.is_empty();
+    let needs_exact_copy = is_removal || !is_used;
+    if may_mean_unlisted_copy && needs_exact_copy {
         let text = format!(
             "an unresponsive node may also have a copy of this volume; pass `--node {}` to confirm which copy you \
              mean",
@@ -135,41 +136,44 @@ fn print_result(text: String, name: &str, host: &str, invocation: &Invocation<'_
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
-    for (host, reason) in &listed.unanswered {
+    let listing = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    for (host, reason) in &listing.unanswered {
         invocation.warn(&format!("cannot list the volumes on {host}: {reason}"));
     }
     match command {
-        Command::List => invocation.printer().show(&volume::list(&listed)),
-        Command::Inspect(choice) => {
-            let found = choice.find(&listed.replaced).or_else(|_| choice.find_preferring_used(&listed.volumes))?;
-            let others = listed.volumes.iter().filter(|other| *other != found && name(other) == name(found));
-            others.filter_map(volume::diverged_note).for_each(|note| invocation.warn(&note));
+        Command::List => invocation.printer().show(&volume::list(&listing)),
+        Command::Inspect(selector) => {
+            let found =
+                selector.find(&listing.replaced).or_else(|_| selector.find_preferring_used(&listing.volumes))?;
+            let other_copies = listing.volumes.iter().filter(|other| *other != found && name(other) == name(found));
+            other_copies.filter_map(volume::diverged_note).for_each(|note| invocation.warn(&note));
             invocation.printer().show(&volume::detail(found))
         }
-        Command::Backup(arguments) => backup::run(arguments, &client, &listed, invocation).await,
-        Command::Restore(arguments) => restore::run(arguments, &client, &listed, invocation).await,
+        Command::Backup(arguments) => backup::run(arguments, &client, &listing, invocation).await,
+        Command::Restore(arguments) => restore::run(arguments, &client, &listing, invocation).await,
         Command::Use { volume, instead_of } => {
-            use_copy(volume, instead_of.as_deref(), &client, &listed, invocation).await
+            use_copy(volume, instead_of.as_deref(), &client, &listing, invocation).await
         }
-        Command::Open { volume, second } => open(volume, second, &client, &listed, invocation).await,
+        Command::Open { volume, second: second_deployment } => {
+            open(volume, second_deployment, &client, &listing, invocation).await
+        }
         Command::StartEmpty { volume, countdown } => {
-            start_empty(volume, *countdown, &client, &listed, invocation).await
+            start_empty(volume, *countdown, &client, &listing, invocation).await
         }
-        Command::Move { volume, to } => move_to(volume, to, &client, &listed, invocation).await,
-        Command::Prune(arguments) => prune::run(arguments, &client, &listed, invocation).await,
-        Command::Remove { volume, countdown } => remove(volume, *countdown, &client, &listed, invocation).await,
+        Command::Move { volume, to } => move_to(volume, to, &client, &listing, invocation).await,
+        Command::Prune(arguments) => prune::run(arguments, &client, &listing, invocation).await,
+        Command::Remove { volume, countdown } => remove(volume, *countdown, &client, &listing, invocation).await,
     }
 }
 
 async fn use_copy(
-    choice: &VolumeSelector,
+    selector: &VolumeSelector,
     instead_of: Option<&str>,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let copy = choice.copy_to_use(listed)?;
+    let copy = selector.copy_to_use(listing)?;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
         take: copy.host.clone(),
@@ -187,39 +191,39 @@ async fn use_copy(
 }
 
 async fn open(
-    choice: &VolumeSelector,
-    second: &str,
+    selector: &VolumeSelector,
+    second_deployment: &str,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let copy = choice.find_superseded(listed)?;
+    let copy = selector.find_superseded(listing)?;
     let request = RestoreBackupRequest {
         name: copy.deployment.clone(),
         node: copy.host.clone(),
-        second: second.to_owned(),
+        second: second_deployment.to_owned(),
         from_copies: true,
         ..Default::default()
     };
-    invocation.printer().show(&super::backup::restore::call(client, request, invocation).await?)
+    invocation.printer().show(&super::backup::restore::request_restore(client, request, invocation).await?)
 }
 
 async fn start_empty(
-    choice: &VolumeSelector,
+    selector: &VolumeSelector,
     countdown: Countdown,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let copy = choice.any_copy(listed)?;
+    let copy = selector.any_copy(listing)?;
     countdown.warn_and_wait(&[data_loss::start_empty_warning(copy)], invocation).await;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
         take: String::new(),
-        instead_of: choice.node.clone().unwrap_or_default(),
+        instead_of: selector.node.clone().unwrap_or_default(),
     };
     let old_host = client.volume_choose(request, invocation.deadline(NORMAL_TIMEOUT)).await?.instead_of;
-    let next = if listed.paths.contains(copy) {
+    let next = if listing.paths.contains(copy) {
         "on another node, with whatever data is at the same host path there"
     } else if copy.has_unknown_path {
         "with the volumes that `jaco volume list` shows for them, or else with empty ones"
@@ -228,15 +232,15 @@ async fn start_empty(
     };
     let is_used_elsewhere =
         |other: &Volume| other.host != old_host && other.engine_name == copy.engine_name && !other.services.is_empty();
-    let has_other_users = listed.volumes.iter().chain(&listed.paths).any(is_used_elsewhere);
-    let shares = if has_other_users {
+    let has_other_users = listing.volumes.iter().chain(&listing.paths).any(is_used_elsewhere);
+    let sharing_note = if has_other_users {
         "\nIf they start on a node where another replica uses the volume, they share that replica's copy."
     } else {
         ""
     };
     let name = name(copy);
     print_result(
-        format!("Abandoned {name} on {old_host}. Its replicas will start {next}.{shares}"),
+        format!("Abandoned {name} on {old_host}. Its replicas will start {next}.{sharing_note}"),
         &name,
         &old_host,
         invocation,
@@ -244,14 +248,14 @@ async fn start_empty(
 }
 
 async fn move_to(
-    choice: &VolumeSelector,
+    selector: &VolumeSelector,
     to: &str,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let command = VolumeCommand::MoveTo(to);
-    let volume = find_for(choice, listed, command, invocation)?;
+    let volume = find_copy(selector, listing, command, invocation)?;
     Transfer::of_volume(client, volume, command, invocation).await?.next().await?;
     let name = name(volume);
     let text = format!(
@@ -264,14 +268,14 @@ async fn move_to(
 }
 
 async fn remove(
-    choice: &VolumeSelector,
+    selector: &VolumeSelector,
     countdown: Countdown,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let volume = find_for(choice, listed, VolumeCommand::Remove, invocation)?;
-    countdown.warn_and_wait(&[data_loss::removal_warning(volume, listed)], invocation).await;
+    let volume = find_copy(selector, listing, VolumeCommand::Remove, invocation)?;
+    countdown.warn_and_wait(&[data_loss::removal_warning(volume, listing)], invocation).await;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
     let name = name(volume);
     print_result(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)

@@ -11,11 +11,11 @@ use crate::contexts::{self, ContextFile};
 /// file.
 pub struct PendingContext<'a> {
     path: &'a Path,
-    order: PendingCertificate,
+    pending_certificate: PendingCertificate,
 }
 
 /// The certificates that the daemon returned, and the cluster that they belong to.
-pub struct Signed {
+pub struct IssuedCertificates {
     pub cluster_id: String,
     pub cluster_name: String,
     /// Node addresses as `host:port`.
@@ -35,29 +35,29 @@ impl<'a> PendingContext<'a> {
             let text = format!("--context-file {}: {reason}", path.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", path.display()));
         }
-        Ok(PendingContext { path, order: PendingCertificate::new()? })
+        Ok(PendingContext { path, pending_certificate: PendingCertificate::new()? })
     }
 
     /// Returns the DER-encoded certificate signing request for the daemon.
     pub fn request(&self) -> Vec<u8> {
-        self.order.request()
+        self.pending_certificate.request()
     }
 
     /// Writes the file. The context is named after the cluster if that is a valid context name, or else after the
     /// cluster ID.
-    pub fn write(&self, signed: Signed) -> Result<(), UserError> {
-        if signed.certificate.is_empty() {
+    pub fn write(&self, issued: IssuedCertificates) -> Result<(), UserError> {
+        if issued.certificate.is_empty() {
             return Err(UserError::new(ErrorCode::Internal, "the daemon sent no client certificate"));
         }
-        let named = contexts::is_valid_name(&signed.cluster_name);
+        let has_valid_name = contexts::is_valid_name(&issued.cluster_name);
         let file = ContextFile {
-            name: if named { signed.cluster_name } else { signed.cluster_id },
-            server_addrs: signed.servers,
+            name: if has_valid_name { issued.cluster_name } else { issued.cluster_id },
+            server_addrs: issued.servers,
             server_name: None,
-            ca_cert: signed.ca_certificate,
+            ca_cert: issued.ca_certificate,
             token: None,
-            client_cert: Some(signed.certificate),
-            client_key: Some(self.order.key_pem()),
+            client_cert: Some(issued.certificate),
+            client_key: Some(self.pending_certificate.key_pem()),
         };
         file.write(self.path)
     }

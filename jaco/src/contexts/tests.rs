@@ -37,9 +37,9 @@ fn clusters_file_round_trips() {
     clusters.write(&path).unwrap();
     let read = Clusters::read(&path).unwrap();
     assert_eq!(read.current_context.as_deref(), Some("prod"));
-    let rows: Vec<(&str, &str)> = read.contexts.iter().map(|c| (c.name.as_str(), c.login())).collect();
+    let rows: Vec<(&str, &str)> = read.contexts.iter().map(|c| (c.name.as_str(), c.credential_type())).collect();
     assert_eq!(rows, [("prod", "none"), ("test", "token")]);
-    assert_eq!(read.find("test", &path).unwrap().choice().servers, "a:7000,b:7000");
+    assert_eq!(read.find("test", &path).unwrap().remote_options().servers, "a:7000,b:7000");
     let error = expect_error(read.find("nope", &path));
     assert!(error.code == ErrorCode::Usage && error.message.contains("prod, test"), "{error}");
 }
@@ -89,12 +89,15 @@ fn a_context_file_becomes_files_and_a_context() {
     let path = directory.path().join("prod.yaml");
     whole.write(&path).unwrap();
     let context = ContextFile::read(&path).unwrap().unpack(directory.path()).unwrap();
-    assert_eq!((context.login(), context.choice().server_name.as_deref()), ("certificate", Some("n1")));
+    assert_eq!(
+        (context.credential_type(), context.remote_options().server_name.as_deref()),
+        ("certificate", Some("n1"))
+    );
     assert_eq!(fs::read_to_string(context.ca_cert_path.as_ref().unwrap()).unwrap(), "-----BEGIN CA\n");
     let key = context.client_key_path.clone().unwrap();
     assert_eq!(fs::read_to_string(&key).unwrap(), "-----BEGIN KEY\n");
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(context.choice().certificate.is_some());
+    assert!(context.remote_options().certificate.is_some());
     for wrong in [
         ContextFile { name: "../x".into(), ..whole.clone() },
         ContextFile { server_addrs: vec![], ..whole.clone() },

@@ -40,7 +40,7 @@ impl From<Clusters> for Contexts {
             .into_iter()
             .map(|context| Context {
                 current: current.as_ref() == Some(&context.name),
-                login: context.login(),
+                login: context.credential_type(),
                 certificate_ends_at: context.client_certificate().map(|found| timestamp_seconds(found.not_after_ms)),
                 name: context.name,
                 server_addrs: context.server_addrs,
@@ -54,19 +54,19 @@ impl Tabular for Contexts {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["CONTEXT", "SERVERS", "LOGIN", "ENDS"]);
         for row in &self.contexts {
-            let mark = if row.current { "*" } else { "" };
-            let ends = row.certificate_ends_at.as_deref().and_then(|at| at.split('T').next()).unwrap_or("-");
+            let marker = if row.current { "*" } else { "" };
+            let expiry_date = row.certificate_ends_at.as_deref().and_then(|at| at.split('T').next()).unwrap_or("-");
             table.row([
-                format!("{}{mark}", row.name),
+                format!("{}{marker}", row.name),
                 row.server_addrs.join(","),
                 row.login.to_owned(),
-                ends.to_owned(),
+                expiry_date.to_owned(),
             ]);
         }
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.contexts.iter().map(|row| &row.name)
     }
 }

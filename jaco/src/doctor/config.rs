@@ -48,7 +48,7 @@ impl Default for File {
 
 /// The settings that `doctor` needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Configured {
+pub struct Settings {
     /// The daemon's data directory.
     pub data_dir: PathBuf,
     /// The Docker socket.
@@ -62,20 +62,20 @@ pub struct Configured {
 }
 
 /// Queries `jacod` for the effective settings. If it rejects the file, the settings are read directly from the file.
-pub async fn read(path: &Path, daemon: &Path) -> Configured {
+pub async fn read(path: &Path, daemon_path: &Path) -> Settings {
     let from_file = read_file(path);
-    let Some(output) = query_daemon(path, daemon).await else { return from_file };
+    let Some(output) = query_daemon(path, daemon_path).await else { return from_file };
     let state = if from_file.file == FileState::Present { FileState::Present } else { FileState::Absent };
-    match output.and_then(|text| configured(parse(&text)?, state)) {
+    match output.and_then(|text| to_settings(parse(&text)?, state)) {
         Ok(effective) => effective,
-        Err(reason) => Configured { file: FileState::Rejected(reason), ..from_file },
+        Err(reason) => Settings { file: FileState::Rejected(reason), ..from_file },
     }
 }
 
 /// Returns the output of `jacod config`, or the reason why it failed. Returns `None` if the binary is missing or times
 /// out.
-async fn query_daemon(path: &Path, daemon: &Path) -> Option<Result<String, String>> {
-    let mut command = Command::new(daemon);
+async fn query_daemon(path: &Path, daemon_path: &Path) -> Option<Result<String, String>> {
+    let mut command = Command::new(daemon_path);
     command.arg("--config").arg(path).arg("config").stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(CONFIG_TIMEOUT, command.output()).await.ok()?.ok()?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
@@ -87,19 +87,19 @@ async fn query_daemon(path: &Path, daemon: &Path) -> Option<Result<String, Strin
 }
 
 /// Reads the settings from the file. If it is missing or invalid, the defaults are returned.
-fn read_file(path: &Path) -> Configured {
+fn read_file(path: &Path) -> Settings {
     let read = match std::fs::read_to_string(path) {
-        Ok(text) => parse(&text).and_then(|file| configured(file, FileState::Present)),
+        Ok(text) => parse(&text).and_then(|file| to_settings(file, FileState::Present)),
         Err(error) if error.kind() == ErrorKind::NotFound => return defaults(),
         Err(error) => Err(error.to_string()),
     };
-    read.unwrap_or_else(|reason| Configured { file: FileState::Rejected(reason), ..defaults() })
+    read.unwrap_or_else(|reason| Settings { file: FileState::Rejected(reason), ..defaults() })
 }
 
-fn defaults() -> Configured {
+fn defaults() -> Settings {
     let File { data_dir, docker_socket, .. } = File::default();
-    let without_ports = Configured { data_dir, docker_socket, ports: Vec::new(), pool: None, file: FileState::Absent };
-    configured(File::default(), FileState::Absent).unwrap_or(without_ports)
+    let without_ports = Settings { data_dir, docker_socket, ports: Vec::new(), pool: None, file: FileState::Absent };
+    to_settings(File::default(), FileState::Absent).unwrap_or(without_ports)
 }
 
 fn parse(text: &str) -> Result<File, String> {
@@ -109,7 +109,7 @@ fn parse(text: &str) -> Result<File, String> {
     serde_saphyr::from_str(text).map_err(|error| error.to_string())
 }
 
-fn configured(file: File, state: FileState) -> Result<Configured, String> {
+fn to_settings(file: File, state: FileState) -> Result<Settings, String> {
     let addresses = [
         (Listener::Http, &file.http_addr),
         (Listener::Https, &file.https_addr),
@@ -125,14 +125,14 @@ fn configured(file: File, state: FileState) -> Result<Configured, String> {
         })
         .collect::<Result<Vec<_>, _>>()?;
     let pool = file.ipam_pool.parse().ok();
-    Ok(Configured { data_dir: file.data_dir, docker_socket: file.docker_socket, ports, pool, file: state })
+    Ok(Settings { data_dir: file.data_dir, docker_socket: file.docker_socket, ports, pool, file: state })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> Configured {
+    fn of(text: &str) -> Settings {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("jacod.yaml");
         std::fs::write(&path, text).unwrap();

@@ -23,10 +23,10 @@ const MAX_RESPONSE_BYTES: u64 = 8 * 1024 * 1024;
 pub fn query(socket: &Path) -> (Engine, Vec<UsedNetwork>) {
     let version = match get(socket, "/version") {
         Ok(version) => version,
-        Err(Failure::Socket(error)) if error.kind() == ErrorKind::NotFound => {
+        Err(RequestError::Socket(error)) if error.kind() == ErrorKind::NotFound => {
             return (Engine::NoSocket(socket.to_owned()), Vec::new());
         }
-        Err(Failure::Socket(error)) if error.kind() == ErrorKind::PermissionDenied => {
+        Err(RequestError::Socket(error)) if error.kind() == ErrorKind::PermissionDenied => {
             return (Engine::Denied(socket.to_owned()), Vec::new());
         }
         Err(failure) => return (Engine::Unresponsive(socket.to_owned(), failure.to_string()), Vec::new()),
@@ -47,21 +47,21 @@ pub fn query(socket: &Path) -> (Engine, Vec<UsedNetwork>) {
 }
 
 /// The reason why a request failed.
-enum Failure {
+enum RequestError {
     Socket(std::io::Error),
     Response(String),
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Failure::Socket(error) => error.fmt(f),
-            Failure::Response(reason) => f.write_str(reason),
+            RequestError::Socket(error) => error.fmt(f),
+            RequestError::Response(reason) => f.write_str(reason),
         }
     }
 }
 
-fn get(socket: &Path, path: &str) -> Result<Value, Failure> {
+fn get(socket: &Path, path: &str) -> Result<Value, RequestError> {
     let exchange = || {
         let mut stream = UnixStream::connect(socket)?;
         stream.set_read_timeout(Some(IO_TIMEOUT))?;
@@ -72,7 +72,7 @@ fn get(socket: &Path, path: &str) -> Result<Value, Failure> {
         stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
         Ok(response)
     };
-    parse_response(&exchange().map_err(Failure::Socket)?).map_err(Failure::Response)
+    parse_response(&exchange().map_err(RequestError::Socket)?).map_err(RequestError::Response)
 }
 
 fn parse_response(response: &[u8]) -> Result<Value, String> {
@@ -124,7 +124,7 @@ fn foreign_networks(networks: &Value) -> Vec<UsedNetwork> {
         let name = network["Name"].as_str().unwrap_or_default();
         let subnets = network["IPAM"]["Config"].as_array().into_iter().flatten();
         let subnets = subnets.filter_map(|config| config["Subnet"].as_str()?.parse().ok());
-        found.extend(subnets.map(|network| UsedNetwork { network, by: NetworkUser::Docker(name.to_owned()) }));
+        found.extend(subnets.map(|network| UsedNetwork { network, user: NetworkUser::Docker(name.to_owned()) }));
     }
     found
 }
@@ -189,6 +189,6 @@ mod tests {
             { "Name": "host", "Labels": null, "IPAM": { "Config": null } },
         ]);
         let by = NetworkUser::Docker("shop_default".to_owned());
-        assert_eq!(foreign_networks(&networks), [UsedNetwork { network: "10.244.3.0/24".parse().unwrap(), by }]);
+        assert_eq!(foreign_networks(&networks), [UsedNetwork { network: "10.244.3.0/24".parse().unwrap(), user: by }]);
     }
 }

@@ -62,11 +62,11 @@ fn config(config: &Config) -> Check {
 
 fn engine(engine: &Engine) -> Check {
     let name = "engine";
-    let start = "install Docker Engine (docker.io on Debian, moby-engine on Fedora, or docker-ce), then run: \
+    let install_hint = "install Docker Engine (docker.io on Debian, moby-engine on Fedora, or docker-ce), then run: \
                  systemctl start docker";
     match engine {
         Engine::NoSocket(path) => {
-            failed(name, Severity::Missing, format!("no Docker socket at {}", path.display()), start)
+            failed(name, Severity::Missing, format!("no Docker socket at {}", path.display()), install_hint)
         }
         Engine::Denied(path) => failed(
             name,
@@ -184,7 +184,7 @@ fn port(port: &Port, config: &Config) -> Check {
     let key = port.listener.key();
     let purpose = port.listener.purpose();
     let fix = format!("stop the process that uses the port, or set {key} in {} ({purpose})", config.path.display());
-    match &port.holder {
+    match &port.user {
         PortUser::Free => ok(&name, "free"),
         // systemd also holds the daemon's sockets, so that connections are not refused while the daemon restarts.
         PortUser::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),

@@ -78,14 +78,14 @@ pub struct Addresses {
     /// `None` if the configured value is not a valid network.
     pub pool: Option<Ipv4Net>,
     /// Docker networks that JACO does not own, and the host's routes.
-    pub taken: Vec<UsedNetwork>,
+    pub used_networks: Vec<UsedNetwork>,
 }
 
 /// A network that is already in use on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsedNetwork {
     pub network: Ipv4Net,
-    pub by: NetworkUser,
+    pub user: NetworkUser,
 }
 
 /// What uses a network.
@@ -175,7 +175,7 @@ impl Listener {
 pub struct Port {
     pub listener: Listener,
     pub number: u16,
-    pub holder: PortUser,
+    pub user: PortUser,
 }
 
 /// The processes that listen on a port.

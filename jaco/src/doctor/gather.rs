@@ -53,15 +53,15 @@ pub struct Paths {
 
 /// Collects all facts.
 pub async fn gather(paths: &Paths) -> Facts {
-    let configured = config::read(&paths.config, &subprocess::daemon()).await;
-    let data_dir = paths.data_dir.as_ref().unwrap_or(&configured.data_dir);
+    let settings = config::read(&paths.config, &subprocess::daemon_path()).await;
+    let data_dir = paths.data_dir.as_ref().unwrap_or(&settings.data_dir);
     let directory = nearest_existing(data_dir);
-    let (engine, mut taken) = engine::query(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
+    let (engine, mut used_networks) = engine::query(paths.docker_socket.as_ref().unwrap_or(&settings.docker_socket));
     let is_podman = matches!(engine, Engine::NoSocket(_)) && engine::is_podman_wrapper(Path::new("/usr/bin/docker"));
     let engine = if is_podman { Engine::Podman } else { engine };
-    taken.extend(routes());
+    used_networks.extend(routes());
     Facts {
-        config: Config { path: paths.config.clone(), file: configured.file },
+        config: Config { path: paths.config.clone(), file: settings.file },
         engine,
         apparmor: AppArmor {
             in_kernel: fs::read_to_string("/sys/module/apparmor/parameters/enabled")
@@ -70,8 +70,8 @@ pub async fn gather(paths: &Paths) -> Facts {
         },
         cgroup: cgroup(Path::new(CGROUP_ROOT)),
         missing_controllers: missing_controllers(Path::new(CGROUP_ROOT)),
-        ports: port_users(&configured.ports),
-        addresses: Addresses { pool: configured.pool, taken },
+        ports: port_users(&settings.ports),
+        addresses: Addresses { pool: settings.pool, used_networks },
         sync: measure_sync(&directory).map_err(|error| format!("{}: {error}", directory.display())),
         clock: clock().await,
         space: space(&directory),
@@ -86,7 +86,7 @@ async fn installation(data_dir: &Path) -> Installation {
     let is_installed = |unit: &str| UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(unit).exists());
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     Installation {
-        has_daemon: subprocess::daemon().is_absolute() || has_executable("jacod"),
+        has_daemon: subprocess::daemon_path().is_absolute() || has_executable("jacod"),
         has_systemd: Path::new("/run/systemd/system").is_dir(),
         missing_units: UNITS.into_iter().filter(|unit| !is_installed(unit)).collect(),
         has_user: users.lines().any(|line| line.starts_with("jaco:")),
@@ -123,8 +123,8 @@ fn cgroup(root: &Path) -> Cgroup {
 }
 
 fn missing_controllers(root: &Path) -> Vec<&'static str> {
-    let of_v2 = fs::read_to_string(root.join("cgroup.controllers")).ok();
-    let has = |name: &str| match &of_v2 {
+    let v2_controllers = fs::read_to_string(root.join("cgroup.controllers")).ok();
+    let has = |name: &str| match &v2_controllers {
         Some(listed) => listed.split_whitespace().any(|controller| controller == name),
         None => root.join(name).is_dir(),
     };
@@ -171,8 +171,9 @@ async fn can_build() -> bool {
         let output = tokio::time::timeout(Duration::from_secs(5), output).await.ok()?.ok()?;
         output.status.success().then_some(output.stdout)
     };
-    let is_old = run_docker(&["--version"]).await.is_some_and(|version| version.starts_with(b"Docker version 20."));
-    is_old || run_docker(&["buildx", "version"]).await.is_some()
+    let is_docker_20 =
+        run_docker(&["--version"]).await.is_some_and(|version| version.starts_with(b"Docker version 20."));
+    is_docker_20 || run_docker(&["buildx", "version"]).await.is_some()
 }
 
 /// Returns whether the clock is synchronized, according to systemd.

@@ -29,21 +29,21 @@ fn service(installation: &Installation) -> Check {
         let fix = "run jacod as root, and configure your service manager to start it at boot and after a crash";
         return check(name, Severity::Warning, "this host does not run systemd", Some(fix));
     }
-    let mut lacking = installation.missing_units.clone();
+    let mut missing = installation.missing_units.clone();
     if !installation.has_user {
-        lacking.push("the jaco user");
+        missing.push("the jaco user");
     }
-    if lacking.is_empty() && installation.is_member && !installation.is_enabled {
+    if missing.is_empty() && installation.is_member && !installation.is_enabled {
         let details = "this host is a cluster node, but jacod does not start at boot";
         return check(name, Severity::Warning, details, Some("systemctl enable jaco"));
     }
-    if lacking.is_empty() {
+    if missing.is_empty() {
         return check(name, Severity::Ok, "the systemd units and the jaco user exist", None);
     }
     let fix = format!(
         "this host lacks {}; {INSTALL}. Until then, run jacod as root; it will not start at boot or after a crash, \
          and `jaco cluster upgrade` cannot upgrade it",
-        lacking.join(", ")
+        missing.join(", ")
     );
     check(name, Severity::Warning, "JACO is not installed as a systemd service", Some(&fix))
 }

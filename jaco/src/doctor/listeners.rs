@@ -18,13 +18,13 @@ pub fn port_users(ports: &[(Listener, u16)]) -> Vec<Port> {
         }
     }
     sockets.retain(|port, _| ports.iter().any(|(_, wanted)| wanted == port));
-    let names = processes_with(&sockets.values().flatten().copied().collect());
-    let holder = |port: &u16| {
+    let names = processes_by_socket(&sockets.values().flatten().copied().collect());
+    let user_of = |port: &u16| {
         let Some(inodes) = sockets.get(port) else { return PortUser::Free };
         let found: BTreeSet<&String> = inodes.iter().filter_map(|inode| names.get(inode)).flatten().collect();
         if found.is_empty() { PortUser::Unknown } else { PortUser::Processes(found.into_iter().cloned().collect()) }
     };
-    ports.iter().map(|(listener, port)| Port { listener: *listener, number: *port, holder: holder(port) }).collect()
+    ports.iter().map(|(listener, port)| Port { listener: *listener, number: *port, user: user_of(port) }).collect()
 }
 
 /// Returns the port and inode of each listening socket in one kernel table.
@@ -44,7 +44,7 @@ fn listening_line(line: &str) -> Option<(u16, u64)> {
 
 /// Returns, for each socket, the names of all processes that have it open. There may be several, because systemd holds
 /// sockets for its units.
-fn processes_with(wanted: &BTreeSet<u64>) -> BTreeMap<u64, BTreeSet<String>> {
+fn processes_by_socket(wanted: &BTreeSet<u64>) -> BTreeMap<u64, BTreeSet<String>> {
     let mut found: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let path = process.path();
@@ -94,7 +94,7 @@ mod tests {
         let found = port_users(&[(Listener::Http, port)]);
         second.kill().unwrap();
         second.wait().unwrap();
-        let PortUser::Processes(names) = &found[0].holder else { panic!("{found:?}") };
+        let PortUser::Processes(names) = &found[0].user else { panic!("{found:?}") };
         assert!(names.contains(&own) && names.contains(&"sleep".to_owned()), "{names:?}");
     }
 }

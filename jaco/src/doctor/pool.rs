@@ -16,21 +16,21 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
         return Check { name, result: Severity::Warning, details, fix };
     };
     let overlapping: Vec<String> =
-        foreign(&addresses.taken).filter(|taken| overlap(pool, taken.network)).map(describe).collect();
+        foreign_networks(&addresses.used_networks).filter(|used| overlap(pool, used.network)).map(describe).collect();
     if overlapping.is_empty() {
         return Check { name, result: Severity::Ok, details: format!("{pool} is free"), fix: None };
     }
-    let more = overlapping.len().saturating_sub(MAX_NAMES);
+    let omitted = overlapping.len().saturating_sub(MAX_NAMES);
     let mut listed = overlapping.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
-    if more > 0 {
-        listed += &format!(" and {more} more");
+    if omitted > 0 {
+        listed += &format!(" and {omitted} more");
     }
-    let another = match free_pool(&addresses.taken) {
+    let new_pool_advice = match free_pool(&addresses.used_networks) {
         Some(free) => format!("set `ipam_pool: {free}` in {}", config.path.display()),
         None => format!("set ipam_pool in {} to an unused network", config.path.display()),
     };
     let fix = format!(
-        "before `jaco cluster init`, {another}. In an existing cluster the pool cannot change, so remove the \
+        "before `jaco cluster init`, {new_pool_advice}. In an existing cluster the pool cannot change, so remove the \
          overlapping networks (docker network rm)"
     );
     Check { name, result: Severity::Warning, details: format!("{pool} overlaps {listed}"), fix: Some(fix) }
@@ -38,17 +38,17 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
 
 /// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO networks are
 /// expected to be in the pool.
-fn foreign(taken: &[UsedNetwork]) -> impl Iterator<Item = &UsedNetwork> {
-    taken.iter().filter(|taken| match &taken.by {
+fn foreign_networks(used: &[UsedNetwork]) -> impl Iterator<Item = &UsedNetwork> {
+    used.iter().filter(|used| match &used.user {
         NetworkUser::Docker(_) => true,
         NetworkUser::Route(interface) => !["br-", "docker", "jaco"].iter().any(|prefix| interface.starts_with(prefix)),
     })
 }
 
-fn describe(taken: &UsedNetwork) -> String {
-    match &taken.by {
-        NetworkUser::Docker(name) => format!("Docker network {name} ({})", taken.network),
-        NetworkUser::Route(interface) => format!("the route to {} via {interface}", taken.network),
+fn describe(used: &UsedNetwork) -> String {
+    match &used.user {
+        NetworkUser::Docker(name) => format!("Docker network {name} ({})", used.network),
+        NetworkUser::Route(interface) => format!("the route to {} via {interface}", used.network),
     }
 }
 
@@ -57,12 +57,12 @@ fn overlap(left: Ipv4Net, right: Ipv4Net) -> bool {
 }
 
 /// Returns a /16 network that is unused on this host. 10.243 is reserved for the mesh.
-fn free_pool(taken: &[UsedNetwork]) -> Option<Ipv4Net> {
+fn free_pool(used: &[UsedNetwork]) -> Option<Ipv4Net> {
     let candidates = (244..=255).chain(128..=242).map(|second| [10, second]);
     let candidates = candidates.chain((16..=31).rev().map(|second| [172, second]));
     candidates
         .filter_map(|[first, second]| Ipv4Net::new([first, second, 0, 0].into(), 16).ok())
-        .find(|candidate| !taken.iter().any(|taken| overlap(*candidate, taken.network)))
+        .find(|candidate| !used.iter().any(|used| overlap(*candidate, used.network)))
 }
 
 #[cfg(test)]
@@ -70,9 +70,9 @@ mod tests {
     use super::*;
     use crate::doctor::facts::FileState;
 
-    fn checked(taken: &[(&str, NetworkUser)]) -> Check {
-        let taken = taken.iter().map(|(network, by)| UsedNetwork { network: network.parse().unwrap(), by: by.clone() });
-        let addresses = Addresses { pool: "10.244.0.0/16".parse().ok(), taken: taken.collect() };
+    fn checked(used: &[(&str, NetworkUser)]) -> Check {
+        let used = used.iter().map(|(network, by)| UsedNetwork { network: network.parse().unwrap(), user: by.clone() });
+        let addresses = Addresses { pool: "10.244.0.0/16".parse().ok(), used_networks: used.collect() };
         check(&addresses, &Config { path: "/etc/jaco/jacod.yaml".into(), file: FileState::Present })
     }
 

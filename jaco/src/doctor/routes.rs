@@ -17,7 +17,7 @@ pub fn routes() -> Vec<UsedNetwork> {
 }
 
 fn parse(table: &str) -> Vec<UsedNetwork> {
-    table.lines().skip(1).filter_map(parse_line).filter(|taken| taken.network.prefix_len() > 0).collect()
+    table.lines().skip(1).filter_map(parse_line).filter(|used| used.network.prefix_len() > 0).collect()
 }
 
 fn parse_line(line: &str) -> Option<UsedNetwork> {
@@ -29,7 +29,7 @@ fn parse_line(line: &str) -> Option<UsedNetwork> {
     // Addresses are in host byte order.
     let address = |text: &str| u32::from_str_radix(text, 16).ok().map(|number| Ipv4Addr::from(number.to_ne_bytes()));
     let network = Ipv4Net::with_netmask(address(destination)?, address(mask)?).ok()?;
-    Some(UsedNetwork { network, by: NetworkUser::Route(interface.to_owned()) })
+    Some(UsedNetwork { network, user: NetworkUser::Route(interface.to_owned()) })
 }
 
 #[cfg(test)]
@@ -45,6 +45,6 @@ mod tests {
             gone\t0000A8C0\t00000000\t0000\t0\t0\t0\t00FFFFFF\t0\t0\t0\n\
             garbage\n";
         let by = NetworkUser::Route("wg0".to_owned());
-        assert_eq!(parse(table), [UsedNetwork { network: "10.0.0.0/8".parse().unwrap(), by }]);
+        assert_eq!(parse(table), [UsedNetwork { network: "10.0.0.0/8".parse().unwrap(), user: by }]);
     }
 }

@@ -21,9 +21,9 @@ fn healthy() -> Facts {
             (Listener::Cluster, 7001),
             (Listener::Metrics, 7002),
         ]
-        .map(|(listener, number)| Port { listener, number, holder: PortUser::Free })
+        .map(|(listener, number)| Port { listener, number, user: PortUser::Free })
         .to_vec(),
-        addresses: Addresses { pool: "10.244.0.0/16".parse().ok(), taken: Vec::new() },
+        addresses: Addresses { pool: "10.244.0.0/16".parse().ok(), used_networks: Vec::new() },
         sync: Ok(SyncLatency {
             directory: "/var/lib".into(),
             median: Duration::from_micros(800),
@@ -141,21 +141,21 @@ fn every_cgroup_version_is_accepted() {
 fn ports_must_be_free_or_used_by_jacod() {
     let held = |index: usize, name: &str| {
         let holder = PortUser::Processes(name.split(' ').map(str::to_owned).collect());
-        move |facts: &mut Facts| facts.ports[index].holder = holder
+        move |facts: &mut Facts| facts.ports[index].user = holder
     };
     assert_eq!(severity_of("port 80", held(0, "jacod")), Severity::Ok);
     assert_eq!(severity_of("port 80", held(0, "jacod systemd")), Severity::Ok, "systemd keeps it for the next start");
     assert_eq!(severity_of("port 80", held(0, "systemd")), Severity::Missing);
     assert_eq!(severity_of("port 80", held(0, "nginx")), Severity::Missing);
     assert_eq!(severity_of("port 443", held(1, "nginx")), Severity::Missing);
-    assert_eq!(severity_of("port 7001", |facts| facts.ports[3].holder = PortUser::Unknown), Severity::Warning);
+    assert_eq!(severity_of("port 7001", |facts| facts.ports[3].user = PortUser::Unknown), Severity::Warning);
 }
 
 #[test]
 fn port_severity_depends_on_its_purpose_not_its_number() {
     let moved = |facts: &mut Facts| {
         facts.ports[0].number = 8080;
-        facts.ports[0].holder = PortUser::Processes(vec!["nginx".to_owned()]);
+        facts.ports[0].user = PortUser::Processes(vec!["nginx".to_owned()]);
     };
     assert_eq!(severity_of("port 8080", moved), Severity::Missing);
     assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Rejected("no".into())), Severity::Missing);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jaco_client::{Client, Events};
-use jaco_project::{BuildChoices, BuildFiles, Context, build_secrets, contexts};
+use jaco_project::{BuildFiles, BuildOptions, Context, build_secrets, contexts};
 use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{
@@ -16,7 +16,7 @@ use jaco_proto::v1::{
 use jaco_types::{AdditionalContext, ContextEntry, ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
 
-use super::local_build::{Built, LocalBuild};
+use super::local_build::{LocalBuild, LocalImage};
 use super::manifest::Texts;
 use super::push::push;
 use crate::blocking::in_thread;
@@ -40,17 +40,17 @@ pub enum BuildLocation {
 /// The inputs of a project's builds.
 pub struct Builds {
     texts: Texts,
-    choices: BuildChoices,
-    place: BuildLocation,
+    choices: BuildOptions,
+    location: BuildLocation,
     /// Keyed by service name.
     contexts: BTreeMap<String, BuildFiles>,
 }
 
 /// An image that this apply built.
-struct Finished {
+struct FinishedBuild {
     ticket: BuildTicket,
     /// With `--build=local`, the image's local tag, which later builds may need.
-    local: Option<Built>,
+    local: Option<LocalImage>,
 }
 
 impl Builds {
@@ -63,7 +63,7 @@ impl Builds {
     ) -> Result<Self, UserError> {
         let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        let choices = BuildChoices {
+        let choices = BuildOptions {
             all: requested.is_some(),
             allow_outside,
             cache: cache.map(|cache| cache.join("jaco/contexts")),
@@ -71,7 +71,7 @@ impl Builds {
         let builds = in_thread(move || {
             let found = texts.project().map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
-            Ok::<_, UserError>(Builds { texts, choices, place: requested.unwrap_or(BuildLocation::Node), contexts })
+            Ok::<_, UserError>(Builds { texts, choices, location: requested.unwrap_or(BuildLocation::Node), contexts })
         })
         .await??;
         builds.contexts.values().flat_map(|files| &files.warning).for_each(|text| invocation.warn(&one_line(text)));
@@ -82,7 +82,11 @@ impl Builds {
     pub fn inputs(&self) -> BTreeMap<String, BuildInput> {
         let input = |files: &BuildFiles| BuildInput {
             context_digest: files.digest(),
-            bases: files.bases.iter().map(|(name, service)| (name.clone(), service.to_string())).collect(),
+            bases: files
+                .base_image_services
+                .iter()
+                .map(|(name, service)| (name.clone(), service.to_string()))
+                .collect(),
             ticket: None,
         };
         self.contexts.iter().map(|(name, files)| (name.clone(), input(files))).collect()
@@ -124,7 +128,7 @@ impl Builds {
                 continue;
             }
             let built = self.build(client, request, (&needed, &names, &finished), invocation).await;
-            let built = built.map_err(|error| failure(error, &names, invocation))?;
+            let built = built.map_err(|error| build_error(error, &names, invocation))?;
             for (_, input) in request.builds.iter_mut().filter(|(name, _)| needed.services.contains(name)) {
                 input.ticket = Some(built.ticket.clone());
             }
@@ -146,7 +150,7 @@ impl Builds {
                     AdditionalContext::Files(_) | AdditionalContext::Image(_) => None,
                 }
             });
-            pairs.extend(files.bases.values().chain(named).map(|base| (service.as_str(), base.as_str())));
+            pairs.extend(files.base_image_services.values().chain(named).map(|base| (service.as_str(), base.as_str())));
         }
         pairs.retain(|(_, base)| !self.contexts.contains_key(*base));
         pairs
@@ -158,7 +162,7 @@ impl Builds {
         let Some((service, files)) = needed.services.first().and_then(|name| self.contexts.get_key_value(name)) else {
             return;
         };
-        for (name, base) in &files.bases {
+        for (name, base) in &files.base_image_services {
             if self.contexts.contains_key(base.as_str()) && !needed.bases.contains_key(name) {
                 invocation.warn(&one_line(&format!(
                     "{service} is built from {name} in the registry, not from the image built for {base}; upgrade \
@@ -172,9 +176,9 @@ impl Builds {
         &self,
         client: &Client,
         request: &ApplyRequest,
-        (needed, names, finished): (&NeededBuild, &str, &BTreeMap<String, Finished>),
+        (needed, names, finished): (&NeededBuild, &str, &BTreeMap<String, FinishedBuild>),
         invocation: &Invocation<'_>,
-    ) -> Result<Finished, UserError> {
+    ) -> Result<FinishedBuild, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
         let unknown =
             || UserError::internal("the daemon requested a build that the project files do not define", service);
@@ -184,7 +188,7 @@ impl Builds {
         let files = self.contexts.get(service).ok_or_else(unknown)?;
         let deployment = project.spec.name.to_string();
         let secrets = build_secrets(project, build, &self.choices)?;
-        if self.place == BuildLocation::Local {
+        if self.location == BuildLocation::Local {
             invocation.note(&format!("Building {names} locally"));
             let architecture = needed.architecture.clone();
             let is_quiet = invocation.is_quiet();
@@ -202,13 +206,13 @@ impl Builds {
             let local = LocalBuild { build, files, bases, secrets, architecture, pull, is_quiet };
             let built = in_thread(move || local.run()).await??;
             let start = PushStart { deployment, fingerprint: needed.fingerprint.clone(), ..Default::default() };
-            let sent = push(client, &built.tag, start, invocation).await?;
-            invocation.note(&sent.to_string());
-            let ticket = sent
+            let push_result = push(client, &built.tag, start, invocation).await?;
+            invocation.note(&push_result.to_string());
+            let ticket = push_result
                 .pushed
                 .ticket
                 .ok_or_else(|| UserError::internal("the daemon returned no build ticket", service))?;
-            return Ok(Finished { ticket, local: Some(built) });
+            return Ok(FinishedBuild { ticket, local: Some(built) });
         }
         let base = |fingerprint: &String| BuildBase {
             fingerprint: fingerprint.clone(),
@@ -224,7 +228,7 @@ impl Builds {
             bases: needed.bases.iter().map(|(name, fingerprint)| (name.clone(), base(fingerprint))).collect(),
         };
         let (input, events) = client.build(start, invocation.deadline(REQUEST_TIMEOUT)).await?;
-        Ok(Finished { ticket: follow(events, (input, files), names, invocation).await?, local: None })
+        Ok(FinishedBuild { ticket: follow(events, (input, files), names, invocation).await?, local: None })
     }
 }
 
@@ -236,16 +240,16 @@ async fn follow(
     names: &str,
     invocation: &Invocation<'_>,
 ) -> Result<BuildTicket, UserError> {
-    let (failures, mut failed) = mpsc::channel(1);
+    let (error_sender, mut error_receiver) = mpsc::channel(1);
     let mut current = all_files.context.clone();
     loop {
         let event = tokio::select! {
             event = events.next() => event?,
-            Some(error) = failed.recv() => return Err(error),
+            Some(error) = error_receiver.recv() => return Err(error),
         };
-        let ended = || UserError::new(ErrorCode::Unreachable, "the node ended the build without a result");
+        let closed_error = || UserError::new(ErrorCode::Unreachable, "the node ended the build without a result");
         let (input, context) = (input.clone(), current.clone());
-        match event.ok_or_else(ended)?.event {
+        match event.ok_or_else(closed_error)?.event {
             Some(Event::Waiting(host)) => {
                 invocation.note(&one_line(&format!("Waiting for another build to finish on {host}")))
             }
@@ -267,10 +271,12 @@ async fn follow(
                 let Some(context) = context else { continue };
                 let files = wanted.entries.iter().filter_map(|index| context.entries.get(*index as usize).cloned());
                 let files = Vec::from_iter(files);
-                let failures = failures.clone();
+                let error_sender = error_sender.clone();
                 let bytes = size_text(files.iter().map(ContextEntry::bytes).sum());
                 invocation.note(&format!("Changed files to send: {}, {bytes}", files.len()));
-                drop(in_thread(move || send_files(&context, &files, &input).map_err(|error| failures.try_send(error))));
+                drop(in_thread(move || {
+                    send_files(&context, &files, &input).map_err(|error| error_sender.try_send(error))
+                }));
             }
             Some(Event::Output(line)) if invocation.shows_notes() => write_stderr_verbatim(&keep_only_colors(&line)),
             Some(Event::Built(ticket)) => return Ok(ticket),
@@ -313,14 +319,14 @@ fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<Bu
 }
 
 /// Adds the service names to the error. With `--quiet`, also prints the last build output, which was not shown.
-fn failure(error: UserError, names: &str, invocation: &Invocation<'_>) -> UserError {
+fn build_error(error: UserError, names: &str, invocation: &Invocation<'_>) -> UserError {
     if invocation.is_quiet()
         && invocation.is_text_output()
         && let Some(output) = error.details.get("output")
     {
         output.lines().for_each(|line| write_stderr_verbatim(&keep_only_colors(line)));
     }
-    let place = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
-    let message = format!("cannot build {names}{place}, so nothing was applied: {}", error.message);
+    let location = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
+    let message = format!("cannot build {names}{location}, so nothing was applied: {}", error.message);
     UserError { message, ..error }.with("services", names)
 }

@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The project files parsed in the default (Compose) or explicitly chosen mode, and also in the earlier mode if that
 /// gives a different result.
 pub struct Candidates {
-    first: Manifest,
+    primary: Manifest,
     earlier: Option<Manifest>,
 }
 
@@ -31,35 +31,35 @@ pub struct Candidates {
 pub struct Choice {
     pub manifest: Manifest,
     /// The notes that the active revision produced, or `None` for a new deployment.
-    seen: Option<BTreeSet<Finding>>,
+    seen: Option<BTreeSet<NoteKey>>,
     /// The project paths that the active revision mounts and that existed when it was applied.
     pub populated_paths: BTreeSet<String>,
 }
 
 /// Identifies a note by its feature and field.
-type Finding = (Option<String>, Option<String>);
+type NoteKey = (Option<String>, Option<String>);
 
-fn sent(manifest: &Manifest) -> Option<(&str, &str)> {
+fn request_texts(manifest: &Manifest) -> Option<(&str, &str)> {
     manifest.texts.as_ref().map(|texts| (texts.jaco_yaml.as_str(), texts.compose_yaml.as_str()))
 }
 
 impl Candidates {
     pub fn of(selection: &Selection, invocation: &Invocation<'_>) -> Candidates {
-        let first = read(selection, invocation.environment());
+        let primary = read(selection, invocation.environment());
         let mut selection = selection.clone();
         selection.reading = Some(ParsingMode::Earlier);
-        let earlier = (!first.is_chosen).then(|| read(&selection, invocation.environment()));
-        Candidates { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
+        let earlier = (!primary.is_mode_explicit).then(|| read(&selection, invocation.environment()));
+        Candidates { earlier: earlier.filter(|earlier| request_texts(earlier) != request_texts(&primary)), primary }
     }
 
     /// Returns whether the files are invalid in every parsing mode.
     pub fn are_rejected(&self) -> bool {
-        self.first.texts.is_none() && self.earlier.is_none()
+        self.primary.texts.is_none() && self.earlier.is_none()
     }
 
     /// Returns the choice to use when the cluster cannot be queried.
     pub fn offline_choice(self) -> Choice {
-        Choice { manifest: self.first, seen: None, populated_paths: BTreeSet::new() }
+        Choice { manifest: self.primary, seen: None, populated_paths: BTreeSet::new() }
     }
 
     /// Fetches the active revision for the deployment name of each parsing mode.
@@ -77,25 +77,25 @@ impl Candidates {
             }
         };
         let is_denied = |error: &UserError| error.code == ErrorCode::PermissionDenied;
-        match (active(Some(&self.first)).await, active(self.earlier.as_ref()).await) {
-            (Ok(None), Err(error)) if is_denied(&error) => Err(self.hidden_earlier()),
+        match (active(Some(&self.primary)).await, active(self.earlier.as_ref()).await) {
+            (Ok(None), Err(error)) if is_denied(&error) => Err(self.earlier_name_denied_error()),
             // The apply itself reports why a token may not create a deployment.
-            (first, earlier) => {
-                let visible = |found: Result<_, UserError>| match found {
+            (primary, earlier) => {
+                let ignore_denied = |found: Result<_, UserError>| match found {
                     Err(error) if is_denied(&error) => Ok(None),
                     found => found,
                 };
-                Ok([visible(first)?, visible(earlier)?])
+                Ok([ignore_denied(primary)?, ignore_denied(earlier)?])
             }
         }
     }
 
     /// Returns the error for a token that cannot access the deployment name from the earlier parsing mode. If that
     /// deployment exists, a new one would start without its data.
-    fn hidden_earlier(&self) -> UserError {
+    fn earlier_name_denied_error(&self) -> UserError {
         let name =
             |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();
-        let new = name(Some(&self.first));
+        let new = name(Some(&self.primary));
         let earlier = name(self.earlier.as_ref());
         let text = format!(
             "this project may already be deployed as {earlier}, which this token cannot access; if it is not, pass \
@@ -106,33 +106,33 @@ impl Candidates {
 
     /// Keeps the earlier parsing mode for a deployment that uses it. For any other deployment, adds the parsing mode
     /// marker to the compose text.
-    pub fn choose(self, [active, of_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
-        let reading_of = |active: &Option<GetDeploymentResponse>| {
+    pub fn choose(self, [active, active_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
+        let mode_of = |active: &Option<GetDeploymentResponse>| {
             active.as_ref().map(|active| ParsingMode::of_text(&active.compose_yaml))
         };
-        let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(ParsingMode::Earlier);
-        let mut manifest = self.first;
+        let keeps_earlier = mode_of(&active).or(mode_of(&active_earlier)) == Some(ParsingMode::Earlier);
+        let mut manifest = self.primary;
         let differs = self.earlier.is_some();
         if keeps_earlier && let Some(mut earlier) = self.earlier {
-            earlier.remarks.push(Remark::plain("warning", kept_warning(&manifest, &earlier)));
+            earlier.remarks.push(Remark::plain("warning", earlier_mode_warning(&manifest, &earlier)));
             return Choice {
                 manifest: earlier,
-                seen: of_earlier.as_ref().map(findings),
-                populated_paths: filled_paths(of_earlier.as_ref()),
+                seen: active_earlier.as_ref().map(note_keys),
+                populated_paths: populated_paths_of(active_earlier.as_ref()),
             };
         }
         // Leave the text of an earlier-mode deployment unchanged as long as both modes agree.
-        let is_chosen = manifest.is_chosen;
-        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.reading == ParsingMode::Compose)
-            && (differs || is_chosen || reading_of(&active) != Some(ParsingMode::Earlier))
+        let is_chosen = manifest.is_mode_explicit;
+        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.parsing_mode == ParsingMode::Compose)
+            && (differs || is_chosen || mode_of(&active) != Some(ParsingMode::Earlier))
         {
             texts.compose_yaml = with_mode_marker(&texts.compose_yaml, differs);
         }
-        Choice { manifest, seen: active.as_ref().map(findings), populated_paths: filled_paths(active.as_ref()) }
+        Choice { manifest, seen: active.as_ref().map(note_keys), populated_paths: populated_paths_of(active.as_ref()) }
     }
 }
 
-fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
+fn earlier_mode_warning(compose: &Manifest, earlier: &Manifest) -> String {
     match &compose.name {
         Some(new) if compose.name != earlier.name => format!(
             "Docker Compose would name this project {new}, but the deployment keeps its name and data. `--reading \
@@ -145,12 +145,12 @@ fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
     }
 }
 
-fn findings(active: &GetDeploymentResponse) -> BTreeSet<Finding> {
+fn note_keys(active: &GetDeploymentResponse) -> BTreeSet<NoteKey> {
     let resolved = resolve(&active.jaco_yaml, &active.compose_yaml, &SourceNames::default(), &Options::default());
     resolved.diagnostics.iter().map(|found| (found.details.get("feature").cloned(), found.field.clone())).collect()
 }
 
-fn filled_paths(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
+fn populated_paths_of(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
     let Some(text) = active.map(|active| &active.compose_yaml) else { return BTreeSet::new() };
     // Redacted values may prevent the text from resolving, so read its mounts directly.
     let Ok(compose) = load("compose.yaml", text.as_bytes(), Budget::default()) else { return BTreeSet::new() };

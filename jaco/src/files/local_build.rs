@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use jaco_project::{BuildFiles, Context};
 use jaco_types::{ADDED_DOCKERFILE, BuildContext, BuildSpec, ContextContent, Dockerfile, ErrorCode, UserError};
 
-use super::saved_image::no_docker;
+use super::saved_image::docker_spawn_error;
 
 /// The inputs of a local Docker build.
 pub struct LocalBuild {
@@ -31,11 +31,11 @@ pub struct LocalBuild {
 }
 
 /// An image with a unique temporary tag. The tag is removed on drop, but the steps stay in Docker's build cache.
-pub struct Built {
+pub struct LocalImage {
     pub tag: String,
 }
 
-impl Drop for Built {
+impl Drop for LocalImage {
     fn drop(&mut self) {
         // Ignore errors, because a failed build has no tag.
         drop(Command::new("docker").args(["image", "rm", &self.tag]).stdin(Stdio::null()).output());
@@ -47,11 +47,11 @@ fn secret_variable(index: usize) -> String {
 }
 
 impl LocalBuild {
-    pub fn run(&self) -> Result<Built, UserError> {
-        let built = Built { tag: format!("jaco.invalid/local:{:032x}", rand::random::<u128>()) };
+    pub fn run(&self) -> Result<LocalImage, UserError> {
+        let built = LocalImage { tag: format!("jaco.invalid/local:{:032x}", rand::random::<u128>()) };
         let invalid = |error: io::Error| UserError::new(ErrorCode::ProjectFileInvalid, error.to_string());
-        let copies = tempfile::tempdir().map_err(invalid)?;
-        let contexts = self.named_contexts(copies.path()).map_err(invalid)?;
+        let temp_dir = tempfile::tempdir().map_err(invalid)?;
+        let contexts = self.named_contexts(temp_dir.path()).map_err(invalid)?;
         let mut docker = Command::new("docker");
         docker.args(self.arguments(&built.tag, &contexts)).stdin(Stdio::piped());
         docker.stdout(if self.is_quiet { Stdio::null() } else { io::stderr().into() });
@@ -60,12 +60,12 @@ impl LocalBuild {
         for (index, value) in self.secrets.values().enumerate() {
             docker.env(secret_variable(index), OsStr::from_bytes(value));
         }
-        let mut child = docker.spawn().map_err(|error| no_docker(&error))?;
-        let fed =
+        let mut child = docker.spawn().map_err(|error| docker_spawn_error(&error))?;
+        let write_result =
             self.files.context.as_ref().zip(child.stdin.take()).map(|(context, input)| write_archive(context, input));
-        let status = child.wait().map_err(|error| no_docker(&error))?;
+        let status = child.wait().map_err(|error| docker_spawn_error(&error))?;
         // On a broken pipe, Docker itself reports why it stopped reading.
-        if let Some(Err(error)) = fed
+        if let Some(Err(error)) = write_result
             && error.kind() != io::ErrorKind::BrokenPipe
         {
             return Err(invalid(error));
@@ -77,11 +77,11 @@ impl LocalBuild {
     }
 
     /// Returns the `--build-context` values. Docker receives a copy of each directory, without secret files.
-    fn named_contexts(&self, copies: &Path) -> io::Result<BTreeMap<String, String>> {
+    fn named_contexts(&self, temp_dir: &Path) -> io::Result<BTreeMap<String, String>> {
         let images = self.bases.iter().map(|(name, tag)| (name.clone(), format!("docker-image://{tag}")));
         let mut contexts = BTreeMap::from_iter(images);
         for (index, (name, context)) in self.files.additional.iter().enumerate() {
-            let (mut archive, copy) = (tempfile::tempfile()?, copies.join(index.to_string()));
+            let (mut archive, copy) = (tempfile::tempfile()?, temp_dir.join(index.to_string()));
             write_archive(context, &archive)?;
             archive.rewind()?;
             tar::Archive::new(archive).unpack(&copy)?;

@@ -18,7 +18,7 @@ use crate::view::remark::Remark;
 #[derive(Default)]
 pub struct Manifest {
     /// Whether a flag or a key selected the parsing mode explicitly.
-    pub is_chosen: bool,
+    pub is_mode_explicit: bool,
     /// The deployment name, if known. It can be set even if there are errors.
     pub name: Option<String>,
     /// The variables that the files use and that have a different value in the shell.
@@ -36,7 +36,7 @@ pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
     /// The parsing mode that was used.
-    pub reading: jaco_manifest::ParsingMode,
+    pub parsing_mode: jaco_manifest::ParsingMode,
     /// The resolved spec, or `None` for a compose file that is validated on its own.
     pub spec: Option<jaco_types::DeploymentSpec>,
     /// The project directory, which relative paths resolve against.
@@ -70,23 +70,23 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         Ok(project) => project,
         Err(error) => return Manifest { errors: vec![error], ..Manifest::default() },
     };
-    let key = project.setting("reading").and_then(|word| jaco_manifest::ParsingMode::parse(&word));
-    if selection.reading.is_none() && key.is_some() {
+    let configured_mode = project.setting("reading").and_then(|word| jaco_manifest::ParsingMode::parse(&word));
+    if selection.reading.is_none() && configured_mode.is_some() {
         let mut chosen = selection.clone();
-        chosen.reading = key;
+        chosen.reading = configured_mode;
         return read(&chosen, environment);
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
     // A preview's files may be untrusted, so they must not enable shell variables: the CI environment contains the
     // operator token.
     let is_enabled_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
-    let shell_wins = selection.shell_variables || is_enabled_by_file;
+    let prefers_shell = selection.shell_variables || is_enabled_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection, environment);
-    if shell_wins && !manifest.ignored_shell_variables.is_empty() {
+    if prefers_shell && !manifest.ignored_shell_variables.is_empty() {
         // The values may change the deployment name, and may cause the files to reference more variables.
         return read(&selection.with_shell_values(&manifest.ignored_shell_variables, environment), environment);
     }
-    (manifest.is_chosen, manifest.name) = (selection.reading.is_some(), project.request.project_name);
+    (manifest.is_mode_explicit, manifest.name) = (selection.reading.is_some(), project.request.project_name);
     manifest.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
     // These notes are about which files were selected, not their content, so `--strict` does not turn them into errors.
     manifest.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
@@ -96,20 +96,20 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
 /// Returns the name that Docker Compose would give the project, or an empty string if it would find none.
 pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
     let compose = load("compose.yaml", texts.compose_yaml.as_bytes(), Budget::default()).ok();
-    let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
-    let of_variable =
+    let from_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
+    let from_variable =
         texts.variables.get(PROJECT_VARIABLE).map(|name| name.to_string()).or_else(|| environment(PROJECT_VARIABLE));
-    of_variable.or_else(of_file).or_else(|| name_from_directory(&texts.directory).ok()).unwrap_or_default()
+    from_variable.or_else(from_file).or_else(|| name_from_directory(&texts.directory).ok()).unwrap_or_default()
 }
 
 /// Returns the paths that Docker Compose may have recorded as the project directory. Compose does not resolve symlinks
 /// in the shell's working directory.
 pub fn compose_directories(texts: &Texts, environment: Environment<'_>) -> Vec<String> {
     let Ok(real) = Path::new(".").join(&texts.directory).canonicalize() else { return Vec::new() };
-    let typed = environment("PWD").map(|current| Path::new(&current).join(&texts.directory));
-    let typed = typed.filter(|typed| typed.canonicalize().is_ok_and(|target| target == real));
-    let typed = typed.map(|typed| PathBuf::from_iter(typed.components())).filter(|typed| *typed != real);
-    [real].into_iter().chain(typed).map(|dir| dir.to_string_lossy().into_owned()).collect()
+    let logical = environment("PWD").map(|current| Path::new(&current).join(&texts.directory));
+    let logical = logical.filter(|logical| logical.canonicalize().is_ok_and(|target| target == real));
+    let logical = logical.map(|logical| PathBuf::from_iter(logical.components())).filter(|logical| *logical != real);
+    [real].into_iter().chain(logical).map(|dir| dir.to_string_lossy().into_owned()).collect()
 }
 
 /// Validates compose files on their own, without a `jaco.yaml` or a deployment name.
@@ -176,8 +176,8 @@ fn check_project(
     }
     let mut spec = checked.resolution.spec;
     let withheld = checked.project.as_ref().and_then(|project| {
-        let of_variables = project.withheld_env_files.as_ref()?;
-        Some(jaco_project::withhold(spec.as_mut()?, Path::new(&project.directory), of_variables))
+        let env_files = project.withheld_env_files.as_ref()?;
+        Some(jaco_project::withhold(spec.as_mut()?, Path::new(&project.directory), env_files))
     });
     let valid = if manifest.errors.is_empty() { checked.project } else { None };
     manifest.texts = valid.map(|project| Texts {
@@ -185,7 +185,7 @@ fn check_project(
         branch: branch.ok().flatten(),
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
-        reading: request.reading,
+        parsing_mode: request.parsing_mode,
         spec,
         directory: project.directory,
         variables: project.variables,

@@ -1,7 +1,7 @@
 //! Scans the project's paths according to the command-line flags, and converts the results to API messages and text.
 
 use clap::{Args, ValueHint};
-use jaco_project::{Becomes, Choices, Found, LocalMounts, PlanEntry, ProjectScan};
+use jaco_project::{Choices, LocalMounts, PlanEntry, ProjectScan, Representation, ScannedPath};
 use jaco_proto::v1::project_path;
 use jaco_types::{ErrorCode, UserError, size_text};
 
@@ -32,7 +32,7 @@ pub struct PathChoices {
 
 /// Scans the project's paths, blocking while it reads the files. A compose file that is validated on its own has no
 /// spec, and therefore no paths.
-pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> ProjectScan {
+pub fn scan_paths(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> ProjectScan {
     let Some(project) = texts.project() else { return ProjectScan::default() };
     let PathChoices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit } = flags;
     let choices =
@@ -41,44 +41,44 @@ pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMoun
 }
 
 /// Returns the error for a read-only directory that does not exist.
-pub fn missing(path: &str, consequence: &str) -> UserError {
+pub fn missing_path_error(path: &str, consequence: &str) -> UserError {
     UserError::new(ErrorCode::ProjectFileInvalid, format!("{path} does not exist{consequence}")).with("path", path)
 }
 
 /// The `consequence` text for a new mount.
 pub const MOUNTED_EMPTY: &str = ", so an empty directory is mounted";
 
-pub fn to_wire(found: Found) -> project_path::Found {
+pub fn to_wire(found: ScannedPath) -> project_path::Found {
     match found {
-        Found::File(blob) => project_path::Found::File(blob.to_string()),
-        Found::Directory(blob) => project_path::Found::Directory(blob.to_string()),
-        Found::Seed(blob) => project_path::Found::Seed(blob.to_string()),
-        Found::KeptSeed(blob) => project_path::Found::KeptSeed(blob.to_string()),
-        Found::Nothing => project_path::Found::Nothing(true),
-        Found::LiveData(why) => project_path::Found::LiveData(why),
-        Found::CopiedData(blob) => project_path::Found::CopiedData(blob.to_string()),
-        Found::EmptiedData => project_path::Found::EmptiedData(true),
+        ScannedPath::File(blob) => project_path::Found::File(blob.to_string()),
+        ScannedPath::Directory(blob) => project_path::Found::Directory(blob.to_string()),
+        ScannedPath::Seed(blob) => project_path::Found::Seed(blob.to_string()),
+        ScannedPath::KeptSeed(blob) => project_path::Found::KeptSeed(blob.to_string()),
+        ScannedPath::Missing => project_path::Found::Nothing(true),
+        ScannedPath::LiveData(reason) => project_path::Found::LiveData(reason),
+        ScannedPath::CopiedData(blob) => project_path::Found::CopiedData(blob.to_string()),
+        ScannedPath::EmptiedData => project_path::Found::EmptiedData(true),
     }
 }
 
 /// Returns a path and a description of how it will be mounted.
 pub fn describe(planned: &PlanEntry) -> (String, String) {
-    let becomes = match &planned.becomes {
-        Becomes::Secret(key) => format!("encrypted as {key}"),
-        Becomes::Files => "project files".to_owned(),
-        Becomes::File => "project file".to_owned(),
-        Becomes::FilePerReplica => "project file, one copy per replica".to_owned(),
-        Becomes::Volume => "volume".to_owned(),
-        Becomes::SeededVolume if planned.bytes == 0 => return (planned.path.clone(), "volume".to_owned()),
-        Becomes::SeededVolume => "seeded volume".to_owned(),
-        Becomes::CopiedVolume(bytes) => format!("volume, copied once, {}", size_text(*bytes)),
-        Becomes::EmptiedVolume => "volume, without the local data".to_owned(),
-        Becomes::NotSent(why) => format!("not uploaded, because {why}"),
+    let mount_kind = match &planned.representation {
+        Representation::Secret(key) => format!("encrypted as {key}"),
+        Representation::Files => "project files".to_owned(),
+        Representation::File => "project file".to_owned(),
+        Representation::FilePerReplica => "project file, one copy per replica".to_owned(),
+        Representation::Volume => "volume".to_owned(),
+        Representation::SeededVolume if planned.bytes == 0 => return (planned.path.clone(), "volume".to_owned()),
+        Representation::SeededVolume => "seeded volume".to_owned(),
+        Representation::CopiedVolume(bytes) => format!("volume, copied once, {}", size_text(*bytes)),
+        Representation::EmptiedVolume => "volume, without the local data".to_owned(),
+        Representation::NotSent(reason) => format!("not uploaded, because {reason}"),
     };
     let text = match planned.files {
-        0 => becomes,
-        1 => format!("{becomes}, {}", size_text(planned.bytes)),
-        files => format!("{becomes}, {files} files, {}", size_text(planned.bytes)),
+        0 => mount_kind,
+        1 => format!("{mount_kind}, {}", size_text(planned.bytes)),
+        files => format!("{mount_kind}, {files} files, {}", size_text(planned.bytes)),
     };
     (planned.path.clone(), text)
 }
@@ -89,9 +89,11 @@ mod tests {
 
     #[test]
     fn the_plan_counts_files_only_if_there_are_several() {
-        let line = |(becomes, files)| describe(&PlanEntry { path: "./d".to_owned(), becomes, files, bytes: 1_500 }).1;
+        let line = |(mount_kind, files)| {
+            describe(&PlanEntry { path: "./d".to_owned(), representation: mount_kind, files, bytes: 1_500 }).1
+        };
         assert_eq!(
-            [(Becomes::Volume, 0), (Becomes::File, 1), (Becomes::SeededVolume, 2)].map(line),
+            [(Representation::Volume, 0), (Representation::File, 1), (Representation::SeededVolume, 2)].map(line),
             ["volume", "project file, 1.5kB", "seeded volume, 2 files, 1.5kB"]
         );
     }

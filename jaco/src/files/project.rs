@@ -46,7 +46,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     let mut jaco = None;
     let mut compose = Vec::new();
     for path in selection.paths() {
-        let earlier = match kind_of(path)? {
+        let previous = match kind_of(path)? {
             Kind::Directory => dir.replace(path.clone()),
             Kind::Jaco => jaco.replace(path.clone()),
             Kind::Compose => {
@@ -54,7 +54,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
                 None
             }
         };
-        if let Some(first) = earlier {
+        if let Some(first) = previous {
             let text =
                 format!("{} and {} are separate deployments; apply them one at a time", quote(&first), quote(path));
             return Err(invalid_path(&text, path));
@@ -67,10 +67,10 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     if !selection.has_paths()
         && selection.compose.is_empty()
         && !has_project("", &request)
-        && let Some(above) = parent_project()
+        && let Some(parent_dir) = parent_project()
     {
-        warning = Some(format!("no compose file in this directory; using the project in {}", quote(&above)));
-        directory = above;
+        warning = Some(format!("no compose file in this directory; using the project in {}", quote(&parent_dir)));
+        directory = parent_dir;
     }
     let jaco = match jaco {
         Some(path) => Some(path),
@@ -134,11 +134,11 @@ impl Project {
 fn has_project(directory: &str, request: &ProjectRequest) -> bool {
     const NAME: &str = "COMPOSE_FILE";
     let mut files = request.env_files.iter().cloned().chain([join(directory, ".env")]);
-    let names_files =
+    let mentions_compose_file =
         |path: String| Disk::new(".").read(&path).is_ok_and(|text| String::from_utf8_lossy(&text).contains(NAME));
     COMPOSE_NAMES.iter().chain(&JACO_NAMES).any(|name| Path::new(&join(directory, name)).exists())
         || [&request.variables, &request.compose_variables].iter().any(|variables| variables.contains_key(NAME))
-        || files.any(names_files)
+        || files.any(mentions_compose_file)
 }
 
 /// Returns the nearest parent directory that contains a project, as Docker Compose does.

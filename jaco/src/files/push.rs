@@ -46,8 +46,10 @@ pub async fn push(
     let layers = image.layer_count();
     let start = PushStart { configuration: image.configuration.clone(), ..start };
     let (input, mut events) = client.push(start, invocation.deadline(START_TIMEOUT)).await?;
-    let ended = || UserError::new(ErrorCode::Unreachable, "the node ended the push without a result; try again");
-    let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else { return Err(ended()) };
+    let closed_error = || UserError::new(ErrorCode::Unreachable, "the node ended the push without a result; try again");
+    let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else {
+        return Err(closed_error());
+    };
     let sent_layers = wanted.diff_ids.len();
     let mut sent_bytes = 0;
     let (progress, mut reports) = mpsc::unbounded_channel();
@@ -72,7 +74,7 @@ pub async fn push(
         }
     };
     meter.finish();
-    let Some(Event::Pushed(pushed)) = response.and_then(|event| event.event) else { return Err(ended()) };
+    let Some(Event::Pushed(pushed)) = response.and_then(|event| event.event) else { return Err(closed_error()) };
     Ok(PushResult { pushed, layers, sent_layers, sent_bytes })
 }
 

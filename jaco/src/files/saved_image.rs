@@ -36,7 +36,7 @@ struct Extent {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct ManifestEntry {
     config: String,
     layers: Option<Vec<String>>,
 }
@@ -53,7 +53,7 @@ struct RootFs {
 }
 
 /// Returns the error for a `docker` command that cannot be started.
-pub fn no_docker(error: &io::Error) -> UserError {
+pub fn docker_spawn_error(error: &io::Error) -> UserError {
     UserError::new(ErrorCode::DockerError, format!("cannot run `docker` on this host: {error}; install Docker"))
 }
 
@@ -62,27 +62,30 @@ impl SavedImage {
     /// repository.
     pub fn of(reference: &str) -> Result<SavedImage, UserError> {
         let failed = |text: String| UserError::new(ErrorCode::DockerError, text);
-        let no_file =
+        let temp_file_error =
             |error| failed(format!("cannot create a temporary file: {error}; set TMPDIR to another directory"));
-        let archive = tempfile::tempfile().map_err(no_file)?;
+        let archive = tempfile::tempfile().map_err(temp_file_error)?;
         let mut docker = Command::new("docker");
-        docker.args(["save", "--", reference]).stdin(Stdio::null()).stdout(archive.try_clone().map_err(no_file)?);
-        let ended = docker.stderr(Stdio::piped()).output().map_err(|error| no_docker(&error))?;
-        if !ended.status.success() {
-            let reason = String::from_utf8_lossy(&ended.stderr);
+        docker
+            .args(["save", "--", reference])
+            .stdin(Stdio::null())
+            .stdout(archive.try_clone().map_err(temp_file_error)?);
+        let output = docker.stderr(Stdio::piped()).output().map_err(|error| docker_spawn_error(&error))?;
+        if !output.status.success() {
+            let reason = String::from_utf8_lossy(&output.stderr);
             return Err(failed(format!("`docker save` failed: {:.300}", reason.trim())));
         }
         SavedImage::read(archive).map_err(|error| failed(format!("cannot read the output of `docker save`: {error}")))
     }
 
     fn read(mut archive: File) -> io::Result<SavedImage> {
-        let files = list(&mut archive)?;
+        let files = index_files(&mut archive)?;
         let extent =
             |name: &str| files.get(name).copied().ok_or_else(|| io::Error::other(format!("the archive lacks {name}")));
-        let listed: Vec<Listed> = serde_json::from_slice(&small_file(&archive, extent("manifest.json")?)?)?;
-        let Listed { config, layers } =
-            listed.first().ok_or_else(|| io::Error::other("the archive contains no image"))?;
-        let configuration = small_file(&archive, extent(config)?)?;
+        let entries: Vec<ManifestEntry> = serde_json::from_slice(&read_json_file(&archive, extent("manifest.json")?)?)?;
+        let ManifestEntry { config, layers } =
+            entries.first().ok_or_else(|| io::Error::other("the archive contains no image"))?;
+        let configuration = read_json_file(&archive, extent(config)?)?;
         let diff_ids = serde_json::from_slice::<Configuration>(&configuration)?.rootfs.diff_ids;
         let layers = diff_ids.into_iter().zip(layers.iter().flatten()).map(|(id, name)| Ok((id, extent(name)?)));
         Ok(SavedImage { layers: layers.collect::<io::Result<_>>()?, archive, configuration })
@@ -110,7 +113,7 @@ impl SavedImage {
 }
 
 /// Indexes the archive's files by name. A layer that occurs twice in an image is a link to the first occurrence.
-fn list(archive: &mut File) -> io::Result<BTreeMap<String, Extent>> {
+fn index_files(archive: &mut File) -> io::Result<BTreeMap<String, Extent>> {
     archive.rewind()?;
     let mut files = BTreeMap::new();
     let mut links = Vec::new();
@@ -135,7 +138,7 @@ fn open(mut archive: &File, extent: Extent) -> io::Result<impl Read> {
     Ok(archive.take(extent.size))
 }
 
-fn small_file(archive: &File, extent: Extent) -> io::Result<Vec<u8>> {
+fn read_json_file(archive: &File, extent: Extent) -> io::Result<Vec<u8>> {
     if extent.size > MAX_JSON_BYTES {
         return Err(io::Error::other(format!("a JSON metadata file exceeds {MAX_JSON_BYTES} bytes")));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jaco_manifest::{COMPOSE_VARIABLES, Checked, ProjectRequest, Severity};
+use jaco_manifest::{COMPOSE_VARIABLES, CheckedProject, ProjectRequest, Severity};
 use jaco_types::SecretSource;
 
 use crate::global::Environment;
@@ -18,26 +18,26 @@ pub(super) fn value(name: &str, environment: Environment<'_>) -> Option<String> 
 
 /// Returns the names of the variables whose shell value is ignored. Variables passed with `-e` are excluded.
 pub(super) fn ignored_variables(
-    checked: &Checked,
+    checked: &CheckedProject,
     request: &ProjectRequest,
     environment: Environment<'_>,
 ) -> BTreeSet<String> {
     let in_files = checked.project.iter().flat_map(|project| &project.used_variables);
     let secrets = checked.resolution.spec.iter().flat_map(|spec| spec.secrets.values());
-    let of_secrets = secrets
+    let in_secrets = secrets
         .filter_map(|secret| if let SecretSource::Environment(name) = &secret.source { Some(name) } else { None });
     // These variables have special meanings.
     let is_ordinary = |name: &&String| *name != "PWD" && !COMPOSE_VARIABLES.contains(&name.as_str());
-    let used = in_files.chain(of_secrets).chain(missing_variables(checked)).filter(is_ordinary);
-    let own = |name: &str| checked.project.as_ref()?.variables.get(name);
+    let used = in_files.chain(in_secrets).chain(missing_variables(checked)).filter(is_ordinary);
+    let file_value = |name: &str| checked.project.as_ref()?.variables.get(name);
     used.filter(|name| !request.variables.contains_key(*name))
-        .filter(|name| value(name, environment).is_some_and(|value| own(name) != Some(&value)))
+        .filter(|name| value(name, environment).is_some_and(|value| file_value(name) != Some(&value)))
         .cloned()
         .collect()
 }
 
 /// Returns the variables that an error or a warning reports as missing.
-fn missing_variables(checked: &Checked) -> impl Iterator<Item = &String> {
+fn missing_variables(checked: &CheckedProject) -> impl Iterator<Item = &String> {
     checked
         .resolution
         .diagnostics
@@ -48,7 +48,7 @@ fn missing_variables(checked: &Checked) -> impl Iterator<Item = &String> {
 
 /// Returns a warning about the ignored variables that no diagnostic already mentions. It omits their values, which may
 /// be secrets.
-pub(super) fn warning(checked: &Checked, ignored_variables: &[String]) -> Option<Remark> {
+pub(super) fn warning(checked: &CheckedProject, ignored_variables: &[String]) -> Option<Remark> {
     let names: Vec<&str> = ignored_variables
         .iter()
         .filter(|name| !missing_variables(checked).any(|known| known == *name))

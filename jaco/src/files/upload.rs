@@ -30,7 +30,7 @@ impl Upload {
     ) -> Result<Self, UserError> {
         let all = BlobList { blobs: blobs.iter().map(|blob| blob.id.to_string()).collect() };
         if !blobs.is_empty() {
-            let missing = client.lacking_blobs(all.clone(), invocation.deadline(REQUEST_TIMEOUT)).await?.blobs;
+            let missing = client.missing_blobs(all.clone(), invocation.deadline(REQUEST_TIMEOUT)).await?.blobs;
             blobs.retain(|blob| missing.iter().any(|id| id == blob.id.as_str()));
         }
         Ok(Upload { all, missing: blobs })

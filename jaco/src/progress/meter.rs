@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use jaco_types::size_text;
 
 use crate::invocation::Invocation;
-use crate::terminal::{Redrawn, Screen, stderr_screen, write_stderr};
+use crate::terminal::{RedrawRegion, Screen, stderr_screen, write_stderr};
 use crate::text::one_line;
 
 /// The interval between lines for the same stage, if the output cannot be redrawn.
@@ -19,15 +19,15 @@ pub struct Meter {
     stage: String,
     bytes: u64,
     shown_at: Option<Instant>,
-    drawn: Redrawn,
+    region: RedrawRegion,
 }
 
 impl Meter {
     /// Creates a meter. With an empty `subject`, it shows nothing.
     pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
         let subject = (!subject.is_empty() && invocation.shows_notes()).then(|| subject.to_owned());
-        let drawn = Redrawn::new(invocation.other_lines());
-        Meter { subject, stage: "copying".to_owned(), bytes: 0, shown_at: None, drawn }
+        let region = RedrawRegion::new(invocation.other_lines());
+        Meter { subject, stage: "copying".to_owned(), bytes: 0, shown_at: None, region }
     }
 
     /// Sets the stage and its byte count. A new stage is shown immediately.
@@ -57,7 +57,7 @@ impl Meter {
 
     fn is_due(&self) -> bool {
         let waited = self.shown_at.map_or(Duration::MAX, |at| at.elapsed());
-        waited >= NEW_LINE_INTERVAL || (waited >= REDRAW_INTERVAL && replacing_screen().is_some())
+        waited >= NEW_LINE_INTERVAL || (waited >= REDRAW_INTERVAL && redrawable_screen().is_some())
     }
 
     fn print(&mut self) {
@@ -65,13 +65,13 @@ impl Meter {
         let amount = if self.bytes > 0 { format!(", {}", size_text(self.bytes)) } else { String::new() };
         let line = one_line(&format!("{subject}: {}{amount}", self.stage));
         self.shown_at = Some(Instant::now());
-        match replacing_screen() {
-            Some(screen) => self.drawn.draw(&screen.wrap(&line), &screen),
+        match redrawable_screen() {
+            Some(screen) => self.region.draw(&screen.wrap(&line), &screen),
             None => write_stderr(&line),
         }
     }
 }
 
-fn replacing_screen() -> Option<Screen> {
+fn redrawable_screen() -> Option<Screen> {
     stderr_screen().filter(|screen| screen.can_redraw)
 }

@@ -93,9 +93,9 @@ pub(super) enum Response {
 impl Responses {
     /// Returns the next response. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Response, UserError> {
-        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the session");
+        let closed_error = || UserError::new(ErrorCode::Unreachable, "the daemon closed the session");
         Ok(match self {
-            Responses::Exec(responses) => match responses.next().await?.ok_or_else(ended)?.event {
+            Responses::Exec(responses) => match responses.next().await?.ok_or_else(closed_error)?.event {
                 Some(exec_response::Event::Stdout(chunk)) => Response::Data(chunk),
                 Some(exec_response::Event::Progress(v1::ExecProgress { doing, bytes })) => {
                     Response::Progress { doing, bytes }
@@ -103,7 +103,7 @@ impl Responses {
                 Some(exec_response::Event::ExitCode(_)) => Response::Done,
                 Some(exec_response::Event::Started(_) | exec_response::Event::Stderr(_)) | None => Response::Other,
             },
-            Responses::Volume(events) => match events.next().await?.ok_or_else(ended)?.event {
+            Responses::Volume(events) => match events.next().await?.ok_or_else(closed_error)?.event {
                 Some(volume_event::Event::Data(chunk)) => Response::Data(chunk),
                 Some(volume_event::Event::Progress(volume_event::Progress { doing, bytes })) => {
                     Response::Progress { doing, bytes }

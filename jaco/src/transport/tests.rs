@@ -10,7 +10,7 @@ fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<EndpointOptio
         |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
     let words: Vec<_> = ["jaco", "version"].iter().chain(arguments).map(Into::into).collect();
     let global = cli::parse(&words).map(|cli| cli.global).unwrap_or_else(|end| panic!("{end:?}"));
-    choice(&global, given_token(&global)?.as_ref(), &environment)
+    endpoint_options(&global, given_token(&global)?.as_ref(), &environment)
 }
 
 /// Returns the selected daemon as text: `socket <path>`, `remote <servers>`, or the error code.

@@ -56,7 +56,7 @@ async fn until(
             ErrorCode::WaitTimeout,
             format!(
                 "the daemon did not restart {goal} within {}; check its log and `jaco cluster status`",
-                duration(deadline.length())
+                duration(deadline.timeout())
             ),
         )
     })

@@ -18,12 +18,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each path is tested with a ping, which covers both directions.
 pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
     let client = invocation.connect_locally().await.ok()?;
-    let end = Instant::now() + MESH_TIMEOUT;
+    let deadline = Instant::now() + MESH_TIMEOUT;
     loop {
         let check =
             client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(REQUEST_TIMEOUT)).await.ok()?;
         let problem = problem_in(&check, expected)?;
-        if check.problems.contains_key(MESH_DETAIL) || Instant::now() >= end {
+        if check.problems.contains_key(MESH_DETAIL) || Instant::now() >= deadline {
             return Some(problem);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

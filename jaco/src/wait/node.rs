@@ -46,16 +46,16 @@ fn is_reached(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserE
         return Err(UserError::new(ErrorCode::NodeNotFound, text).with("hostname", hostname));
     }
     if progress.timed_out {
-        let left = progress.remaining.join(", ");
+        let remaining_ids = progress.remaining.join(", ");
         return Err(UserError::new(
             ErrorCode::DrainTimeout,
             format!(
-                "draining {hostname} timed out, and it remains a member: {left} did not move; run the command again \
+                "draining {hostname} timed out, and it remains a member: {remaining_ids} did not move; run the command again \
                  to continue, or `jaco node uncordon {hostname}` to cancel"
             ),
         )
         .with("hostname", hostname)
-        .with("remaining", left));
+        .with("remaining", remaining_ids));
     }
     if !progress.under_way {
         let text = format!("the operation was canceled: {hostname} remains in the cluster and is schedulable");
@@ -100,15 +100,15 @@ fn is_gone(error: &UserError) -> bool {
 }
 
 fn timed_out(hostname: &str, last: &NodeProgressResponse, deadline: Deadline) -> UserError {
-    let left = last.remaining.join(", ");
-    let after = duration(deadline.length());
-    let state = if left.is_empty() {
+    let remaining_ids = last.remaining.join(", ");
+    let after = duration(deadline.timeout());
+    let state = if remaining_ids.is_empty() {
         format!("{hostname} is still a cluster member after {after}")
     } else {
-        format!("{hostname} still has {left} after {after}")
+        format!("{hostname} still has {remaining_ids} after {after}")
     };
     let message = format!("{state}; the operation continues in the cluster, so run the same command to keep waiting");
-    UserError::new(ErrorCode::WaitTimeout, message).with("hostname", hostname).with("remaining", &left)
+    UserError::new(ErrorCode::WaitTimeout, message).with("hostname", hostname).with("remaining", &remaining_ids)
 }
 
 /// Reads the progress immediately, and again after each change.
@@ -119,12 +119,12 @@ struct ProgressReader<'a> {
 
 impl ProgressReader<'_> {
     async fn next(&mut self, hostname: &str) -> Result<NodeProgressResponse, UserError> {
-        let mut lost_at = None;
+        let mut disconnected_at = None;
         loop {
             match self.try_next(hostname).await {
                 Err(error)
                     if is_transient(&error)
-                        && lost_at.get_or_insert_with(Instant::now).elapsed() < RECONNECT_TIMEOUT =>
+                        && disconnected_at.get_or_insert_with(Instant::now).elapsed() < RECONNECT_TIMEOUT =>
                 {
                     self.events = None;
                     tokio::time::sleep(RECONNECT_DELAY).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jaco_proto::v1::{self, Deployment, Replica, StatusResponse};
 use jaco_types::{ErrorCode, FINAL_DETAIL, RolloutState};
 
-use super::{Target, WaitState, aborted, is_new, reason_of, replaced, rollout};
+use super::{Target, WaitState, aborted, is_up_to_date, reason_of, replaced, rollout};
 
 /// A node that cannot open a published port reports it within this time.
 const PORT_CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -39,7 +39,8 @@ pub(super) fn evaluate(status: &StatusResponse, deployment: &Deployment, target:
     let (leaving, staying): (Vec<_>, Vec<_>) =
         status.replicas.iter().partition(|replica| replica.state() == v1::ReplicaState::Stopped);
     let is_done = |replica: &&Replica| {
-        is_new(replica, target) && matches!(replica.state(), v1::ReplicaState::Running | v1::ReplicaState::Completed)
+        is_up_to_date(replica, target)
+            && matches!(replica.state(), v1::ReplicaState::Running | v1::ReplicaState::Completed)
     };
     if deployment.status() != v1::DeploymentStatus::Active || !staying.iter().all(is_done) {
         WaitState::Waiting
@@ -66,7 +67,7 @@ fn replica_failure(status: &StatusResponse, target: &Target) -> Option<WaitState
     let (replica, code) = status
         .replicas
         .iter()
-        .filter(|replica| is_new(replica, target))
+        .filter(|replica| is_up_to_date(replica, target))
         .find_map(|replica| Some((replica, code_of(replica)?)))?;
     let mut error = aborted(target, &format!("{} failed: {}", replica.id, reason_of(replica)));
     error.details.extend(replica.details.clone());

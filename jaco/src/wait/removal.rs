@@ -29,7 +29,7 @@ fn is_dead(host: &str, nodes: &[NodeInfo]) -> bool {
 }
 
 /// Returns notes for the user if all these replicas are on dead nodes, or `None` if any is on a live node.
-fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
+fn dead_node_notes(remaining: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     let note = |replica: &Replica| {
         let state = if nodes.iter().any(|node| node.hostname == replica.host) {
             "is down; the node will remove the container when it comes back"
@@ -38,21 +38,21 @@ fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
         };
         format!("Note: {} is on {}, which {state}\n", replica.id, replica.host)
     };
-    left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
+    remaining.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| remaining.iter().map(note).collect())
 }
 
 /// Returns whether all these replicas are on dead nodes, and if so prints a note about each.
-pub(super) async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
+pub(super) async fn are_all_on_dead_nodes(client: &Client, remaining: &[Replica], progress: &mut Progress) -> bool {
     let Some(nodes) = nodes(client).await else { return false };
-    let Some(note) = held_by_dead_nodes(left, &nodes) else { return false };
+    let Some(note) = dead_node_notes(remaining, &nodes) else { return false };
     progress.print(&note);
     true
 }
 
 /// Returns the progress of a replica whose container is being removed.
 pub fn step(replica: &Replica) -> Step {
-    let doing = format!("stopping on {}", replica.host);
-    Step { id: replica.id.clone(), activity: doing, detail: None, error_detail: None, state: StepState::Working }
+    let activity = format!("stopping on {}", replica.host);
+    Step { id: replica.id.clone(), activity, detail: None, error_detail: None, state: StepState::Working }
 }
 
 /// Waits until a deployment and its containers are removed. Does not wait for containers on dead nodes.
@@ -67,10 +67,10 @@ pub async fn until_gone(
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: deployment.to_owned(), ..StatusRequest::default() };
     let mut statuses = StatusStream::new(client, request).tolerate_quorum_loss();
-    let mut left = Remains::default();
+    let mut remaining = RemainingResources::default();
     loop {
         let snapshot = match deadline.limit(statuses.next(Some(POLL_INTERVAL))).await {
-            None => return Err(timed_out(deployment, deadline, &left)),
+            None => return Err(timed_out(deployment, deadline, &remaining)),
             // A deleted deployment has a status until its last container is removed.
             Some(Err(error)) if error.code == ErrorCode::DeploymentNotFound => {
                 progress.update(&[]);
@@ -78,13 +78,14 @@ pub async fn until_gone(
             }
             Some(snapshot) => snapshot?,
         };
-        left = Remains::of(&snapshot, deployment);
+        remaining = RemainingResources::of(&snapshot, deployment);
         if snapshot.index < index {
             continue;
         }
-        progress.update(&left.replicas.iter().map(step).collect::<Vec<_>>());
-        let is_gone = left.replicas.is_empty() || is_held_by_dead_nodes(client, &left.replicas, progress).await;
-        if !left.has_record && is_gone {
+        progress.update(&remaining.replicas.iter().map(step).collect::<Vec<_>>());
+        let is_gone =
+            remaining.replicas.is_empty() || are_all_on_dead_nodes(client, &remaining.replicas, progress).await;
+        if !remaining.has_record && is_gone {
             return Ok(());
         }
     }
@@ -92,26 +93,27 @@ pub async fn until_gone(
 
 /// What remains of a deleted deployment.
 #[derive(Debug, Default)]
-struct Remains {
+struct RemainingResources {
     has_record: bool,
     replicas: Vec<Replica>,
 }
 
-impl Remains {
-    fn of(status: &StatusResponse, deployment: &str) -> Remains {
-        Remains {
+impl RemainingResources {
+    fn of(status: &StatusResponse, deployment: &str) -> RemainingResources {
+        RemainingResources {
             has_record: status.deployments.iter().any(|record| record.name == deployment),
             replicas: status.replicas.iter().filter(|replica| replica.deployment == deployment).cloned().collect(),
         }
     }
 }
 
-fn timed_out(deployment: &str, deadline: Deadline, left: &Remains) -> UserError {
-    let record = left.has_record.then(|| format!("deployment/{deployment}"));
-    let replicas = left.replicas.iter().map(|replica| format!("replica/{} on {}", replica.id, replica.host));
-    let left: Vec<String> = record.into_iter().chain(replicas).collect();
-    let after = duration(deadline.length());
-    let message = format!("deployment {deployment} was deleted, but these remain after {after}: {}", left.join(", "));
+fn timed_out(deployment: &str, deadline: Deadline, remaining: &RemainingResources) -> UserError {
+    let record = remaining.has_record.then(|| format!("deployment/{deployment}"));
+    let replicas = remaining.replicas.iter().map(|replica| format!("replica/{} on {}", replica.id, replica.host));
+    let remaining: Vec<String> = record.into_iter().chain(replicas).collect();
+    let after = duration(deadline.timeout());
+    let message =
+        format!("deployment {deployment} was deleted, but these remain after {after}: {}", remaining.join(", "));
     UserError::new(ErrorCode::WaitTimeout, message).with("deployment", deployment)
 }
 
@@ -132,9 +134,9 @@ mod tests {
     fn only_replicas_on_dead_nodes_are_not_waited_for() {
         let nodes = [node("n1", NodeState::Ready), node("n2", NodeState::Down), node("n3", NodeState::Unreachable)];
         let (alive, dead, unresponsive, removed) = (on("n1", "a"), on("n2", "b"), on("n3", "c"), on("n4", "d"));
-        assert_eq!(held_by_dead_nodes(&[alive, dead.clone()], &nodes), None);
-        assert_eq!(held_by_dead_nodes(&[unresponsive], &nodes), None, "it may be back in a moment");
-        let note = held_by_dead_nodes(&[dead, removed], &nodes).unwrap();
+        assert_eq!(dead_node_notes(&[alive, dead.clone()], &nodes), None);
+        assert_eq!(dead_node_notes(&[unresponsive], &nodes), None, "it may be back in a moment");
+        let note = dead_node_notes(&[dead, removed], &nodes).unwrap();
         assert!(note.starts_with("Note: b is on n2, which is down; ") && note.lines().count() == 2, "{note}");
         assert!(note.contains("d is on n4, which was removed"), "{note}");
     }
@@ -146,8 +148,9 @@ mod tests {
             replicas: vec![replica("shop-web-0")],
             ..StatusResponse::default()
         };
-        let message =
-            |name: &str| timed_out(name, Deadline::after(Duration::from_secs(5)), &Remains::of(&status, name)).message;
+        let message = |name: &str| {
+            timed_out(name, Deadline::after(Duration::from_secs(5)), &RemainingResources::of(&status, name)).message
+        };
         assert!(message("shop").ends_with("these remain after 5s: deployment/shop, replica/shop-web-0 on n1"));
         assert!(message("sho").ends_with("remain after 5s: "), "{}", message("sho"));
     }

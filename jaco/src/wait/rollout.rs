@@ -36,15 +36,9 @@ pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iter
 
 /// Returns the steps that do not belong to a replica: jobs, waiting rollouts, and unscheduled replicas.
 pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
-    let step = |id: String, doing: String, standing| Step {
-        id,
-        activity: doing,
-        detail: None,
-        error_detail: None,
-        state: standing,
-    };
+    let step = |id: String, activity: String, state| Step { id, activity, detail: None, error_detail: None, state };
     let runs = runs(status, target).map(|(job, run)| {
-        let standing = match RunState::parse(&run.state) {
+        let state = match RunState::parse(&run.state) {
             Some(RunState::Succeeded) => StepState::Done,
             Some(RunState::Failed) => StepState::Failed,
             Some(RunState::Pending | RunState::Running) | None => StepState::Working,
@@ -52,7 +46,7 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
         step(
             format!("job {}", job.name),
             if run.reason.is_empty() { run.state.clone() } else { format!("{}: {}", run.state, run.reason) },
-            standing,
+            state,
         )
     });
     // A failed job already has its own line above.
@@ -60,7 +54,7 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
         rollout.target_revision == target.revision && !status.jobs.iter().any(|job| job.name == rollout.service)
     };
     let rollouts = status.rollouts.iter().filter(is_shown).map(|rollout| {
-        let standing = match RolloutState::parse(&rollout.state) {
+        let state = match RolloutState::parse(&rollout.state) {
             Some(RolloutState::Completed) => StepState::Done,
             Some(RolloutState::Aborted) => StepState::Failed,
             Some(RolloutState::InProgress | RolloutState::Paused) | None => StepState::Working,
@@ -69,10 +63,10 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
         step(
             format!("rollout of {}", rollout.service),
             format!("{} of {} done{reason}", rollout.step, rollout.total),
-            standing,
+            state,
         )
     });
-    let unplaced = status
+    let unscheduled = status
         .deployments
         .iter()
         .filter(|deployment| deployment.status_details.contains_key("nodes"))
@@ -84,5 +78,5 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
             // Scripts may read this key, so it must not be reworded.
             Some(Step { error_detail: Some((format!("wait of {service} for a node"), advice)), ..shown })
         });
-    runs.chain(rollouts).chain(unplaced).collect()
+    runs.chain(rollouts).chain(unscheduled).collect()
 }

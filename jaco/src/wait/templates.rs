@@ -22,16 +22,18 @@ pub(super) async fn until_each_starts(
     deadline: Deadline,
     progress: &mut Progress,
 ) -> Result<(), UserError> {
-    let own = status.deployments.iter().filter(|deployment| deployment.name == target.deployment);
+    let deployments = status.deployments.iter().filter(|deployment| deployment.name == target.deployment);
     let mut steps = steps(status, target)?;
-    for template in own.flat_map(|deployment| &deployment.outcome).flat_map(|outcome| &outcome.sandbox_templates) {
-        let with_step = |doing: &str, standing| {
+    for template in
+        deployments.flat_map(|deployment| &deployment.outcome).flat_map(|outcome| &outcome.sandbox_templates)
+    {
+        let with_step = |activity: &str, state| {
             let step = Step {
                 id: format!("template {template}"),
-                activity: doing.to_owned(),
+                activity: activity.to_owned(),
                 detail: None,
                 error_detail: None,
-                state: standing,
+                state,
             };
             Vec::from_iter(steps.iter().cloned().chain([step]))
         };
@@ -45,9 +47,9 @@ pub(super) async fn until_each_starts(
             }
             Some(Err(error)) if error.code == ErrorCode::SandboxUnavailable => {
                 progress.update(&with_step("cannot start", StepState::Failed));
-                let why =
+                let reason =
                     format!("{}; the revision remains applied until you fix it or run `jaco rollback`", error.message);
-                return Err(aborted(target, &why).with("service", template));
+                return Err(aborted(target, &reason).with("service", template));
             }
             Some(Err(error)) => return Err(error),
             None => return Err(timed_out(target, deadline, &working)),

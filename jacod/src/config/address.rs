@@ -47,8 +47,8 @@ impl PreviousAddress {
     /// Saves the address for the next start, along with the host's other addresses. A [fallback address](is_fallback) is
     /// not saved.
     pub(crate) fn save(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
-        let others = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
-        let all = Vec::from_iter([address].into_iter().chain(others));
+        let other_addresses = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
+        let all = Vec::from_iter([address].into_iter().chain(other_addresses));
         let is_saved = all == saved_addresses(data_dir);
         if is_saved || interfaces.iter().any(|own| own.address == address && is_fallback(data_dir, own)) {
             return Ok(());
@@ -71,10 +71,10 @@ fn saved_addresses(data_dir: &Path) -> Vec<Ipv4Addr> {
 /// lease. A fallback does not replace the saved address.
 pub(crate) fn is_fallback(data_dir: &Path, interface: &Interface) -> bool {
     let saved_addresses = saved_addresses(data_dir);
-    let Some((own, others)) = saved_addresses.split_first() else { return false };
-    let is_another = *own != interface.address;
-    let was_there_before = others.contains(&interface.address);
-    is_another && (was_there_before || is_host_bridge(&interface.name))
+    let Some((own, other_addresses)) = saved_addresses.split_first() else { return false };
+    let is_different = *own != interface.address;
+    let is_known_secondary = other_addresses.contains(&interface.address);
+    is_different && (is_known_secondary || is_host_bridge(&interface.name))
 }
 
 fn is_host_bridge(name: &str) -> bool {
@@ -103,14 +103,14 @@ fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
 /// Returns the address to bind and advertise: the node's previous address, as long as the host has it. Returns `None`
 /// if no interface qualifies.
 pub(crate) fn choose_address(interfaces: &[Interface], previous: PreviousAddress) -> Option<Ipv4Addr> {
-    let kept = match previous {
+    let retained = match previous {
         PreviousAddress::Nothing => None,
         PreviousAddress::Lowest => {
             usable(interfaces).min_by_key(|&interface| (rank(interface), &interface.name, interface.address))
         }
         PreviousAddress::Address(address) => usable(interfaces).find(|interface| interface.address == address),
     };
-    kept.or_else(|| candidates(interfaces).first().copied()).map(|interface| interface.address)
+    retained.or_else(|| candidates(interfaces).first().copied()).map(|interface| interface.address)
 }
 
 /// `listen_addr` and `cluster_addr`.
@@ -166,7 +166,7 @@ fn is_public(address: Ipv4Addr) -> bool {
         || address.is_link_local()
         || address.is_unspecified()
         || address.is_private()
-        || is_shared(address))
+        || is_cgnat(address))
 }
 
 /// Returns one of the host's public addresses. It is never selected automatically, because that could accidentally
@@ -181,7 +181,7 @@ pub(crate) fn public_interfaces(interfaces: &[Interface]) -> impl Iterator<Item 
 }
 
 /// 100.64.0.0/10, RFC 6598: carrier-grade NAT, used by overlay networks.
-fn is_shared(address: Ipv4Addr) -> bool {
+fn is_cgnat(address: Ipv4Addr) -> bool {
     address.octets()[0] == 100 && (64..128).contains(&address.octets()[1])
 }
 
@@ -196,7 +196,7 @@ fn rank(interface: &Interface) -> Option<Rank> {
         return None;
     }
     let overlay_name = ["tailscale", "tun", "tap", "wg"].iter().any(|prefix| interface.name.starts_with(prefix));
-    let shared = is_shared(address);
+    let shared = is_cgnat(address);
     match (overlay_name || shared, address.is_private() || shared) {
         (false, true) => Some(Rank::PrivateLan),
         (true, true) => Some(Rank::Overlay),

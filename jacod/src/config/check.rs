@@ -91,9 +91,11 @@ impl File {
         let hostname_text = self.hostname.as_deref().unwrap_or(&environment.system_hostname);
         let hostname = problems.record("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
         let public_names = problems.record("public_names", public_names(&self.public_names));
-        let bound = listeners.node.and_then(|given| {
-            problems
-                .record("listen_addr", resolve(given, &environment.interfaces, PreviousAddress::read(&self.data_dir)))
+        let bound = listeners.node.and_then(|configured| {
+            problems.record(
+                "listen_addr",
+                resolve(configured, &environment.interfaces, PreviousAddress::read(&self.data_dir)),
+            )
         });
         let advertise_ip =
             self.advertise_ip.as_deref().and_then(|text| problems.record("advertise_ip", host_address(text)));

@@ -84,12 +84,16 @@ impl Config {
     }
 
     fn acme_mismatches(&self, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> Vec<String> {
-        let [file, shared] =
+        let [file, cluster_value] =
             [&self.acme, acme.unwrap_or(&self.acme)].map(|acme| jaco_certificates::settings_of(cluster, acme));
-        let different =
-            file.into_iter().zip(shared.into_values()).filter(|((_, file), shared)| !file.is_empty() && file != shared);
+        let different = file
+            .into_iter()
+            .zip(cluster_value.into_values())
+            .filter(|((_, file), cluster_value)| !file.is_empty() && file != cluster_value);
         different
-            .map(|((key, file), shared)| format!("{key}: {file} in the file, but {shared} in the cluster"))
+            .map(|((key, file), cluster_value)| {
+                format!("{key}: {file} in the file, but {cluster_value} in the cluster")
+            })
             .collect()
     }
 
@@ -122,8 +126,8 @@ impl Config {
 
     /// Serializes the effective configuration of a node in this cluster. Comments list the values that differ from the
     /// node's own file.
-    pub(crate) fn to_effective_yaml(&self, membership: &ClusterSettings) -> String {
-        let ClusterSettings { hostname, cluster, acme } = membership;
+    pub(crate) fn to_effective_yaml(&self, settings: &ClusterSettings) -> String {
+        let ClusterSettings { hostname, cluster, acme } = settings;
         let mut notes = self.mismatches(cluster);
         notes.extend(self.acme_mismatches(cluster, acme.as_ref()));
         let acme = acme.as_ref().unwrap_or(&self.acme).clone();

@@ -238,7 +238,7 @@ fn a_node_keeps_its_address_while_it_has_it() {
 #[test]
 fn a_node_behind_nat_binds_one_address_and_announces_another() {
     let config = Config::parse("advertise_ip: 203.0.113.5\nlog_level: INFO", &host_environment()).unwrap();
-    let node = crate::node_record::own_record(&config, jaco_types::NodeId(1), 0);
+    let node = crate::node_record::local_node_record(&config, jaco_types::NodeId(1), 0);
     assert_eq!(
         [node.address, node.grpc_address, node.cluster_address],
         ["203.0.113.5", "203.0.113.5:7000", "203.0.113.5:7001"]

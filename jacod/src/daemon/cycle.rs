@@ -21,7 +21,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 const INGRESS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cycle ended.
-pub(super) enum End {
+pub(super) enum CycleEnd {
     /// The daemon received a stop signal.
     Stop,
     /// The node was initialized or joined a cluster.
@@ -46,24 +46,24 @@ pub(super) struct Cycle {
 
 impl Cycle {
     /// Starts the tasks, and waits until the cycle ends.
-    pub(super) async fn run(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
+    pub(super) async fn run(&self, signals: &mut StopSignals) -> anyhow::Result<CycleEnd> {
         tasks::basic::start(&self.parts, &self.api);
         let opened = async {
-            self.open().await;
+            self.open_api().await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
             // If the startup check allows it, the workload tasks start before the API opens.
             biased;
             outcome = self.wait(signals) => outcome,
-            end = self.work() => Ok(end),
-            () = opened => Ok(End::Stop),
+            end = self.run_workload() => Ok(end),
+            () = opened => Ok(CycleEnd::Stop),
         }
     }
 
     /// Starts the workload tasks once the startup check allows it. Completes if a later check result requires them to
     /// stop.
-    async fn work(&self) -> End {
+    async fn run_workload(&self) -> CycleEnd {
         let Some(cluster) = &self.parts.cluster else {
             tasks::work::start(&self.parts);
             return std::future::pending().await;
@@ -75,13 +75,13 @@ impl Cycle {
             tasks::work::start(&self.parts);
             startup_check::until(&mut checks, |now| now.must_stop_workloads(&first)).await;
         }
-        End::CheckFailed { cluster_id }
+        CycleEnd::CheckFailed { cluster_id }
     }
 
     /// Opens the API once this node has applied everything that it acknowledged before it started, so that no response
     /// is older than one given before a restart. Without a quorum, the API opens anyway, with a warning. The daemon is
     /// ready once the API responds.
-    async fn open(&self) {
+    async fn open_api(&self) {
         let Base { config, replicated_store, .. } = &self.parts.base;
         let caught_up = async {
             let check =
@@ -119,26 +119,26 @@ impl Cycle {
     }
 
     /// Waits for the cycle to end: on a signal, a membership change, or the failure of an essential component.
-    async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
+    async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<CycleEnd> {
         let Base { config, supervisor, rebuild, .. } = &self.parts.base;
         tokio::select! {
             _ = signals.terminate.recv() => tracing::info!("received SIGTERM; shutting down"),
             _ = signals.interrupt.recv() => tracing::info!("received SIGINT; shutting down"),
-            () = rebuild.cancelled() => return Ok(End::Rebuild),
-            cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
+            () = rebuild.cancelled() => return Ok(CycleEnd::Rebuild),
+            cluster_id = self.removed() => return Ok(CycleEnd::Removed { cluster_id }),
             next = node_address::until_replaced(config) => {
                 anyhow::bail!("the node's address changed to {next}; jacod must restart")
             }
             fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
         shutdown::stop_containers(config, &self.parts.workload.runtime).await;
-        Ok(End::Stop)
+        Ok(CycleEnd::Stop)
     }
 
     /// Stops all components in order. Containers keep running, and systemd keeps the ingress sockets open.
-    pub(super) async fn stop(self, is_last: bool) {
+    pub(super) async fn stop(self, is_last_cycle: bool) {
         let Base { replicated_store, supervisor, .. } = &self.parts.base;
-        if is_last {
+        if is_last_cycle {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.parts.monitoring.ready.store(false, Ordering::Release);
@@ -156,7 +156,7 @@ impl Cycle {
         tracing::info!(
             tasks = report.joined.len(),
             "{}",
-            if is_last { "jacod has stopped" } else { "all components have stopped" }
+            if is_last_cycle { "jacod has stopped" } else { "all components have stopped" }
         );
     }
 }

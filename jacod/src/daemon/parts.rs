@@ -58,7 +58,7 @@ pub(super) struct Base {
     pub(super) replicated_store: ReplicatedStore,
     /// The same store, for components that are unaware of consensus.
     pub(super) store: Arc<dyn Store>,
-    pub(super) others: OtherDaemons,
+    pub(super) peers: OtherDaemons,
     pub(super) proxies: jaco_http_client::Proxies,
     /// Owns all tasks of the cycle.
     pub(super) supervisor: Supervisor,
@@ -84,7 +84,7 @@ pub(super) struct Data {
     pub(super) images: Arc<Images>,
     pub(super) logs: Logs,
     /// The same logs, as used by the runtime and the sandboxes.
-    pub(super) own_logs: Arc<LocalLogs>,
+    pub(super) local_logs: Arc<LocalLogs>,
     pub(super) history: Arc<History>,
 }
 
@@ -121,8 +121,8 @@ pub(super) struct Monitoring {
 pub(super) struct ClusterParts {
     pub(super) trust: Trust,
     /// Connects to other nodes.
-    pub(super) dialer: NodeClient,
-    pub(super) enrolment: Enrollment,
+    pub(super) node_client: NodeClient,
+    pub(super) enrollment: Enrollment,
     pub(super) sandboxes: Sandboxes,
     pub(super) alerts: Alerts,
     pub(super) backups: Backups,

@@ -7,16 +7,17 @@ pub(super) mod work;
 
 /// Duplicates a listener for one run of a task. Between runs, connections wait in the original listener's queue.
 fn duplicate<S, T>(
-    kept: &std::io::Result<S>,
+    original: &std::io::Result<S>,
     clone: impl FnOnce(&S) -> std::io::Result<S>,
     register: impl FnOnce(S) -> std::io::Result<T>,
 ) -> Result<T, String> {
-    kept.as_ref()
+    original
+        .as_ref()
         .map_err(ToString::to_string)
         .and_then(|listener| clone(listener).and_then(register).map_err(|error| error.to_string()))
 }
 
 /// Calls [`duplicate`] for a TCP listener.
-fn duplicate_tcp(kept: &std::io::Result<std::net::TcpListener>) -> Result<tokio::net::TcpListener, String> {
-    duplicate(kept, std::net::TcpListener::try_clone, tokio::net::TcpListener::from_std)
+fn duplicate_tcp(original: &std::io::Result<std::net::TcpListener>) -> Result<tokio::net::TcpListener, String> {
+    duplicate(original, std::net::TcpListener::try_clone, tokio::net::TcpListener::from_std)
 }

@@ -55,16 +55,16 @@ struct Fields {
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.take(field, value.to_owned());
+        self.add(field, value.to_owned());
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.take(field, format!("{value:?}"));
+        self.add(field, format!("{value:?}"));
     }
 }
 
 impl Fields {
-    fn take(&mut self, field: &Field, value: String) {
+    fn add(&mut self, field: &Field, value: String) {
         match field.name() {
             "message" => self.message = value,
             // `tracing` adds these source location fields to messages from the `log` crate.
@@ -132,10 +132,10 @@ fn truncate(text: &str, max_bytes: usize) -> &str {
 /// Returns the journal's name for a field: uppercase letters, digits and underscores, starting with a letter. Returns
 /// `None` for a name without a letter, a name that is too long, and the names that [`entry`] writes itself.
 fn field_name(name: &str) -> Option<String> {
-    let capital = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
-    let name: String = name.trim_start_matches(|c: char| !c.is_ascii_alphabetic()).chars().map(capital).collect();
-    let own = ["MESSAGE", "PRIORITY", "SYSLOG_IDENTIFIER", "SUBSYSTEM", "TARGET", "CODE_FILE", "CODE_LINE"];
-    (!name.is_empty() && name.len() <= 64 && !own.contains(&name.as_str())).then_some(name)
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
+    let name: String = name.trim_start_matches(|c: char| !c.is_ascii_alphabetic()).chars().map(sanitize).collect();
+    let reserved = ["MESSAGE", "PRIORITY", "SYSLOG_IDENTIFIER", "SUBSYSTEM", "TARGET", "CODE_FILE", "CODE_LINE"];
+    (!name.is_empty() && name.len() <= 64 && !reserved.contains(&name.as_str())).then_some(name)
 }
 
 fn priority(level: Level) -> &'static str {

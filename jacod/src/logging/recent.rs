@@ -11,7 +11,7 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// The newest lines. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Recent(Arc<Mutex<Lines>>);
+pub(crate) struct RecentLines(Arc<Mutex<Lines>>);
 
 #[derive(Debug, Default)]
 struct Lines {
@@ -19,7 +19,7 @@ struct Lines {
     bytes: usize,
 }
 
-impl Recent {
+impl RecentLines {
     /// Returns all buffered lines, oldest first, each with its newline.
     pub(crate) fn text(&self) -> Vec<u8> {
         let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -38,7 +38,7 @@ impl Recent {
 }
 
 /// Each `write` call receives one complete event.
-impl io::Write for Recent {
+impl io::Write for RecentLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);
         Ok(line.len())
@@ -49,10 +49,10 @@ impl io::Write for Recent {
     }
 }
 
-impl<'a> MakeWriter<'a> for Recent {
-    type Writer = Recent;
+impl<'a> MakeWriter<'a> for RecentLines {
+    type Writer = RecentLines;
 
-    fn make_writer(&'a self) -> Recent {
+    fn make_writer(&'a self) -> RecentLines {
         self.clone()
     }
 }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn the_newest_lines_are_kept() {
-        let recent = Recent::default();
+        let recent = RecentLines::default();
         let line = |number: usize| format!("{number:06} {}\n", "x".repeat(1000)).into_bytes();
         for number in 0..2000 {
             recent.push(&line(number));
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_log_writes_into_it() {
         use tracing_subscriber::layer::SubscriberExt;
-        let recent = Recent::default();
+        let recent = RecentLines::default();
         let layer = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             tracing::info!(replica = "a", "first");

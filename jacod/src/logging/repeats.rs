@@ -34,33 +34,33 @@ enum LogDecision {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Known {
-    passed: Instant,
-    seen: Instant,
+struct TrackedWarning {
+    logged_at: Instant,
+    seen_at: Instant,
     left_out: u64,
 }
 
 /// The tracked warnings.
 #[derive(Debug, Default)]
-struct Tracker(HashMap<String, Known>);
+struct Tracker(HashMap<String, TrackedWarning>);
 
 impl Tracker {
     fn decide(&mut self, text: &str, now: Instant) -> LogDecision {
         let key = dedup_key(text);
-        if let Some(known) = self.0.get_mut(&key) {
-            known.seen = now;
-            if now.saturating_duration_since(known.passed) < REPEAT_INTERVAL {
-                known.left_out += 1;
+        if let Some(tracked) = self.0.get_mut(&key) {
+            tracked.seen_at = now;
+            if now.saturating_duration_since(tracked.logged_at) < REPEAT_INTERVAL {
+                tracked.left_out += 1;
                 return LogDecision::Suppress;
             }
-            known.passed = now;
-            return LogDecision::Pass { left_out: std::mem::take(&mut known.left_out) };
+            tracked.logged_at = now;
+            return LogDecision::Pass { left_out: std::mem::take(&mut tracked.left_out) };
         }
         if self.0.len() >= MAX_TRACKED {
-            let oldest = self.0.iter().min_by_key(|(_, known)| known.seen).map(|(key, _)| key.clone());
+            let oldest = self.0.iter().min_by_key(|(_, tracked)| tracked.seen_at).map(|(key, _)| key.clone());
             oldest.and_then(|key| self.0.remove(&key));
         }
-        self.0.insert(key, Known { passed: now, seen: now, left_out: 0 });
+        self.0.insert(key, TrackedWarning { logged_at: now, seen_at: now, left_out: 0 });
         LogDecision::Pass { left_out: 0 }
     }
 }
@@ -87,9 +87,9 @@ fn dedup_key(text: &str) -> String {
 
 /// Suppresses repeated library warnings. JACO's own crates avoid repetition themselves.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(Mutex<Tracker>);
+pub(super) struct RepeatFilter(Mutex<Tracker>);
 
-impl<S: Subscriber> Layer<S> for Repeats {
+impl<S: Subscriber> Layer<S> for RepeatFilter {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
         if *metadata.level() > Level::WARN || metadata.target().starts_with("jaco") {
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn libraries_are_limited_and_our_own_crates_are_not() {
         let count = Arc::new(AtomicUsize::new(0));
-        let subscriber = tracing_subscriber::registry().with(Repeats::default()).with(Count(count.clone()));
+        let subscriber = tracing_subscriber::registry().with(RepeatFilter::default()).with(Count(count.clone()));
         let after = |log: fn(usize)| {
             count.store(0, Ordering::Relaxed);
             (0..10).for_each(log);

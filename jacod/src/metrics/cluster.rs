@@ -18,9 +18,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, version: 
         (vec![("hostname", node.hostname.to_string()), ("state", state.to_string())], 1.0)
     });
     gauges(encoder, "node_state", "1 for the current state of each node", nodes)?;
-    let deployments = |holds: fn(&Deployment) -> bool| {
+    let deployments = |predicate: fn(&Deployment) -> bool| {
         view.list::<Deployment>()
-            .map(move |deployment| (vec![("deployment", deployment.name.to_string())], holds(deployment).into()))
+            .map(move |deployment| (vec![("deployment", deployment.name.to_string())], predicate(deployment).into()))
     };
     let active = deployments(|deployment| deployment.status == DeploymentStatus::Active);
     gauges(encoder, "deployment_active", "1 while all replicas of a deployment are running", active)?;

@@ -3,7 +3,7 @@
 use std::fmt::Result;
 
 use jaco_certificates::CertificateStatus;
-use jaco_ingress::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};
+use jaco_ingress::{DURATION_BUCKETS_MICROS, RequestStats, RouteStats, Stats};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
@@ -52,7 +52,7 @@ fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
 }
 
 /// Encodes the request counts by status class, and the latency histogram.
-fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels, &Finished)]) -> Result {
+fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels, &RequestStats)]) -> Result {
     let name = format!("{prefix}_requests");
     let mut family =
         encoder.encode_descriptor(&name, "Completed requests by status class", None, MetricType::Counter)?;

@@ -23,7 +23,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
-use super::usage::Measured;
+use super::usage::UsageCollector;
 use super::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
 use crate::released::record::Interface;
 
@@ -121,11 +121,11 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingr
 struct CutOff;
 
 impl jaco_problems::Sources for CutOff {
-    fn own_health(&self) -> jaco_proto::v1::Vitals {
+    fn local_health(&self) -> jaco_proto::v1::Vitals {
         Default::default()
     }
 
-    fn health_of<'a>(
+    fn fetch_health<'a>(
         &'a self,
         _: &'a jaco_types::Node,
     ) -> jaco_state::BoxFuture<'a, Result<jaco_proto::v1::Vitals, jaco_types::UserError>> {
@@ -151,10 +151,10 @@ impl Collector for OneRoute {
 fn text_under_load(store: &ReplicatedStore) -> String {
     let view = store.view();
     let replicas = view.list::<ReplicaObserved>().map(|replica| (replica.id.clone(), Usage::default())).collect();
-    let usage = NodeUsage { machine: Some(Usage::default()), replicas };
+    let usage = NodeUsage { host: Some(Usage::default()), replicas };
     let mut registry = Registry::with_prefix("jaco");
     registry.register_collector(Box::new(OneRoute));
-    registry.register_collector(Box::new(Measured::new(&usage, &view, NODE)));
+    registry.register_collector(Box::new(UsageCollector::new(&usage, &view, NODE)));
     let mut text = String::new();
     encode(&mut text, &registry).unwrap();
     text

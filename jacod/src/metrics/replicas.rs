@@ -23,12 +23,12 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) struct ReplicaScraper(Arc<Semaphore>);
 
 /// A response, which counts against [`MAX_TOTAL_BYTES`] until the scraper has read it.
-struct Counted {
+struct BudgetedBody {
     body: Bytes,
     _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for BudgetedBody {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -52,7 +52,7 @@ impl ReplicaScraper {
             )
         })?;
         drop(permit.split(MAX_RESPONSE_BYTES.saturating_sub(body.len())));
-        Ok(Bytes::from_owner(Counted { body, _permit: permit }))
+        Ok(Bytes::from_owner(BudgetedBody { body, _permit: permit }))
     }
 }
 

@@ -21,18 +21,18 @@ const USAGE_METRICS: [UsageMetric; 5] = [
 
 /// One measurement.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct UsageCollector {
     node: Vec<(Labels, Usage)>,
     containers: Vec<(Labels, Usage)>,
     restarts: Vec<(Labels, f64)>,
 }
 
-impl Measured {
-    pub(super) fn new(usage: &NodeUsage, view: &View, own: NodeId) -> Self {
-        let node = usage.machine.into_iter().map(|usage| (Vec::new(), usage)).collect();
+impl UsageCollector {
+    pub(super) fn new(usage: &NodeUsage, view: &View, local_node: NodeId) -> Self {
+        let node = usage.host.into_iter().map(|usage| (Vec::new(), usage)).collect();
         let mut containers = Vec::new();
         let mut restarts = Vec::new();
-        for replica in view.on_node::<ReplicaObserved>(own) {
+        for replica in view.on_node::<ReplicaObserved>(local_node) {
             let labels = vec![
                 ("deployment", replica.deployment.to_string()),
                 ("service", replica.service.to_string()),
@@ -41,11 +41,11 @@ impl Measured {
             restarts.push((labels.clone(), replica.restart_count.into()));
             containers.extend(usage.replicas.get(&replica.id).map(|usage| (labels, *usage)));
         }
-        Measured { node, containers, restarts }
+        UsageCollector { node, containers, restarts }
     }
 }
 
-impl Collector for Measured {
+impl Collector for UsageCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         for (subject, series) in [("node", &self.node), ("container", &self.containers)] {
             for (name, help, value) in USAGE_METRICS {

@@ -25,17 +25,17 @@ impl jaco_backup::Peers for OtherDaemons {
     fn part<'a>(
         &'a self,
         node: &'a Node,
-        orders: BoxStream<'static, v1::PartOrder>,
+        requests: BoxStream<'static, v1::PartOrder>,
     ) -> Call<'a, CallResponses<v1::PartAnswer>> {
-        Box::pin(open_node_stream(self, node, orders))
+        Box::pin(open_node_stream(self, node, requests))
     }
 
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>> {
         Box::pin(open_node_stream(self, node, stream::iter([request]).boxed()))
     }
 
-    fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>> {
-        Box::pin(async move { call_node(self, node, v1::ListRequest {}, deadline).await.map(|listed| listed.volumes) })
+    fn volumes<'a>(&'a self, node: &'a Node, timeout: Duration) -> Call<'a, Vec<v1::Volume>> {
+        Box::pin(async move { call_node(self, node, v1::ListRequest {}, timeout).await.map(|listed| listed.volumes) })
     }
 }
 

@@ -61,7 +61,7 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
     let (node_client, credential) = dialer(authority, &node, &key);
     let mut options = Options::new(disk.path(), node.id);
     options.transport = Arc::new(PeerTransport(node_client.clone()));
-    options.forwarded_writes = Arc::new(ClusterWrites);
+    options.write_authorizer = Arc::new(ClusterWrites);
     options.address = node.cluster_address.clone();
     options.incarnation = Some(INCARNATION);
     let store = ReplicatedStore::open(options).await.unwrap();
@@ -207,7 +207,7 @@ async fn node_that_missed_a_join_queries_a_known_node([first, second, third]: [&
 /// A call fails if the responding node impersonates another one.
 async fn key_that_differs_from_the_node_record_is_rejected(authority: &Authority, callee: &Node) {
     let (node_client, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
-    node_client.expect_keys(|_node| Some(vec!["ab".repeat(32)]));
+    node_client.pin_keys(|_node| Some(vec!["ab".repeat(32)]));
     let rejected = node_client
         .request(callee.id, &callee.cluster_address, jaco_proto::v1::NodeStatusRequest::default(), TIMEOUT)
         .await

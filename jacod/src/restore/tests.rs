@@ -59,7 +59,11 @@ impl Cluster {
             join.put(record);
         }
         let hostname = Hostname::new("node-b").unwrap();
-        join.put(Node { hostname, seal_key: other.public().to_string(), ..own_record(&config, other_id, now_ms) });
+        join.put(Node {
+            hostname,
+            seal_key: other.public().to_string(),
+            ..local_node_record(&config, other_id, now_ms)
+        });
         join.put(JoinToken {
             hash: "ab".repeat(32),
             issued_by: "local".into(),

@@ -43,22 +43,22 @@ impl LocalMachine {
         spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template no longer exists"))
     }
 
-    async fn start_container(&self, order: &SandboxSpec) -> Result<SandboxInfo, UserError> {
+    async fn start_container(&self, spec: &SandboxSpec) -> Result<SandboxInfo, UserError> {
         check_memory(free_memory())?;
-        let template = &order.template;
+        let template = &spec.template;
         let service = self.service(template)?;
         let view = self.specs.store.view();
         let service = view.with_late_pin((&template.deployment, &template.name), &service);
         let network = self.discovery.sandbox_network(&template.settings.egress).await?;
         let directory = self.directory.clone();
-        let user = order.user;
+        let user = spec.user;
         let resolver = network.gateway;
         let files = tokio::task::spawn_blocking(move || provide_files(&directory, user, resolver)).await;
         let files = files.map_err(std::io::Error::from).flatten();
         let greeting = format!("{:032x}", rand::random::<u128>());
         let container = SandboxContainer {
             name: format!("jaco-sandbox-{:016x}", rand::random::<u64>()),
-            labels: labels_of(order, &self.cluster_id, &greeting, service.container.command.is_some()),
+            labels: labels_of(spec, &self.cluster_id, &greeting, service.container.command.is_some()),
             service: &service.container,
             template: &template.settings,
             user,
@@ -101,20 +101,20 @@ impl Machine for LocalMachine {
                 return Err(unavailable(format!("Docker on this node has no runtime {runtime}")));
             }
             let service = self.service(template)?;
-            if !service.runs_on(jaco_types::own_architecture()) {
+            if !service.runs_on(jaco_types::local_architecture()) {
                 return Err(unavailable("the image is built for a different CPU architecture"));
             }
             self.runtime.pull((&template.deployment, &template.name), &service).await
         })
     }
 
-    fn start<'a>(&'a self, order: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>> {
-        Box::pin(self.start_container(order))
+    fn start<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>> {
+        Box::pin(self.start_container(spec))
     }
 
     fn exit_reason<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
-            let ended = self.runtime.engine().inspect(container).await.ok()?.filter(|found| !found.is_up())?;
+            let exited = self.runtime.engine().inspect(container).await.ok()?.filter(|found| !found.is_up())?;
             let last = self
                 .runtime
                 .engine()
@@ -123,8 +123,8 @@ impl Machine for LocalMachine {
                 .await;
             let last = last.and_then(Result::ok).map(|line| String::from_utf8_lossy(&line.bytes).into_owned());
             // Docker prefixes each line with a timestamp.
-            let words = last.and_then(|line| Some(line.split_once(' ')?.1.to_owned()));
-            Some(words.unwrap_or_else(|| format!("exit code {}", ended.exit_code)))
+            let message = last.and_then(|line| Some(line.split_once(' ')?.1.to_owned()));
+            Some(message.unwrap_or_else(|| format!("exit code {}", exited.exit_code)))
         })
     }
 
@@ -141,7 +141,7 @@ impl Machine for LocalMachine {
     fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>> {
         Box::pin(async move {
             let engine = self.runtime.engine();
-            let ids = stream::iter(engine.list(label::SANDBOXES_OF, &self.cluster_id).await?);
+            let ids = stream::iter(engine.list(label::SANDBOX_CLUSTER_ID, &self.cluster_id).await?);
             let inspections =
                 ids.map(|id| async move { engine.inspect(&id).await }).buffer_unordered(MAX_CONCURRENT_INSPECTIONS);
             let containers: Vec<Option<Container>> = inspections.try_collect().await?;
@@ -151,13 +151,13 @@ impl Machine for LocalMachine {
 
     fn exits(&self) -> BoxStream<'_, String> {
         let since = SystemClock::new().now_ms() / 1000;
-        let events = self.runtime.engine().events(label::SANDBOXES_OF, &self.cluster_id, since.saturating_sub(1));
+        let events = self.runtime.engine().events(label::SANDBOX_CLUSTER_ID, &self.cluster_id, since.saturating_sub(1));
         let events = events.take_while(|event| ready(event.is_ok())).filter_map(|event| ready(event.ok()));
         events.filter_map(|event| ready((event.action == "die").then_some(event.container))).boxed()
     }
 
-    fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
-        Box::pin(self.discovery.remove_sandbox_networks(kept))
+    fn remove_networks<'a>(&'a self, keep: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(self.discovery.remove_sandbox_networks(keep))
     }
 
     fn follow_logs(&self, containers: Vec<LoggedContainer>) {

@@ -46,7 +46,7 @@ impl Simulation {
             spec,
             jaco_yaml: String::new(),
             compose_yaml: String::new(),
-            by: Requester::local(),
+            requester: Requester::local(),
             now_ms: 0,
             kind: RevisionKind::Apply,
             nodes_without_data: Default::default(),

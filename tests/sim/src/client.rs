@@ -205,7 +205,7 @@ impl Client {
             spec: spec.clone(),
             jaco_yaml: String::new(),
             compose_yaml: String::new(),
-            by: Requester::local(),
+            requester: Requester::local(),
             now_ms: 1,
             kind: RevisionKind::Apply,
             nodes_without_data: Default::default(),

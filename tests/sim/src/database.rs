@@ -96,7 +96,7 @@ pub(crate) async fn operator(world: Arc<World>, random: Random) {
         spec: Arc::new(spec()),
         jaco_yaml: String::new(),
         compose_yaml: String::new(),
-        by: Requester::local(),
+        requester: Requester::local(),
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),

@@ -184,7 +184,7 @@ impl Host {
                 node: self.id,
                 inner: world.network.transport(self.machine),
             }),
-            forwarded_writes: Arc::new(ClusterWrites),
+            write_authorizer: Arc::new(ClusterWrites),
             address: target(self.machine).address,
             incarnation: Some(INCARNATION),
             log: Some(self.log.clone()),
@@ -228,9 +228,9 @@ impl Host {
         let table = SessionTable::new(SessionTableOptions {
             store: shared.clone(),
             predecessor: Arc::new(store.clone()),
-            own: self.id,
+            local_node: self.id,
             clock: self.clock.clone(),
-            terms: LEASE_TERMS,
+            lease_terms: LEASE_TERMS,
         });
         let random = Arc::new(self.random.split());
         let disk = Arc::new(HostDisk { world: world.clone(), node: self.id, daemon: daemon.clone(), random });

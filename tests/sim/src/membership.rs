@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::intent::{self, Admission, Joining};
+use jaco_scheduler::intent::{self, Admission, JoiningNode};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{DataKey, ErrorCode, NodeId, NodeOperationKind, UserError};
 
@@ -33,9 +33,9 @@ pub(crate) async fn join(world: Arc<World>, random: Random, joiners: Vec<NodeId>
 }
 
 async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) {
-    let joining = Joining { token_hash: hash, node: node_record(id) };
+    let joining = JoiningNode { token_hash: hash, node: node_record(id) };
     let plan = |view: &View| match intent::admit(view, &joining, view.now_ms())? {
-        Admission::Again(_) => Ok(None),
+        Admission::AlreadyJoined(_) => Ok(None),
         Admission::New => {
             let copies = view.list::<DataKey>().cloned().map(|mut key| {
                 key.copies.insert(id.to_string(), format!("for {id}"));

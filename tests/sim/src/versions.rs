@@ -73,7 +73,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
         spec: Arc::new(spec(version, crashes, random)),
         jaco_yaml: String::new(),
         compose_yaml: String::new(),
-        by: Requester::local(),
+        requester: Requester::local(),
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),

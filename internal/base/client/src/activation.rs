@@ -49,12 +49,12 @@ pub(crate) async fn wait_for_daemon(socket: &Path) -> Result<(), UserError> {
 
 /// Waits until systemd reports that the daemon has failed, and returns the reason.
 async fn failure() -> String {
-    let mut first = None;
+    let mut initial_restarts = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(unit) = Unit::query().await else { continue };
-        let before = *first.get_or_insert(unit.restarts);
-        if let Some(reason) = unit.failure(before) {
+        let baseline_restarts = *initial_restarts.get_or_insert(unit.restarts);
+        if let Some(reason) = unit.failure(baseline_restarts) {
             return reason;
         }
     }
@@ -63,7 +63,7 @@ async fn failure() -> String {
 /// The state of the daemon's systemd unit.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Unit {
-    active: String,
+    active_state: String,
     status: String,
     /// Number of restarts after a failure.
     restarts: u32,
@@ -81,20 +81,21 @@ impl Unit {
         let get =
             |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default();
         Unit {
-            active: get("ActiveState").to_owned(),
+            active_state: get("ActiveState").to_owned(),
             status: get("StatusText").to_owned(),
             restarts: get("NRestarts").parse().unwrap_or_default(),
         }
     }
 
-    /// Returns the reason if the daemon has definitely failed. `before` is the restart count at the start of the wait.
-    fn failure(&self, before: u32) -> Option<String> {
-        let more = "see `journalctl -u jaco` for details";
+    /// Returns the reason if the daemon has definitely failed. `baseline_restarts` is the restart count at the start of the wait.
+    fn failure(&self, baseline_restarts: u32) -> Option<String> {
+        let hint = "see `journalctl -u jaco` for details";
         if let Some(reason) = self.status.strip_prefix(FAILED_STATUS) {
-            return Some(format!("jacod failed: {reason} ({more})"));
+            return Some(format!("jacod failed: {reason} ({hint})"));
         }
-        let fails = self.active == "failed" || self.restarts.saturating_sub(before) >= MAX_RESTARTS;
-        fails.then(|| format!("systemd started jacod, but it exited before responding; {more}"))
+        let has_failed =
+            self.active_state == "failed" || self.restarts.saturating_sub(baseline_restarts) >= MAX_RESTARTS;
+        has_failed.then(|| format!("systemd started jacod, but it exited before responding; {hint}"))
     }
 }
 
@@ -102,8 +103,8 @@ impl Unit {
 mod tests {
     use super::*;
 
-    fn unit(active: &str, status: &str, restarts: u32) -> Unit {
-        Unit::parse(&format!("ActiveState={active}\nStatusText={status}\nNRestarts={restarts}\n"))
+    fn unit(active_state: &str, status: &str, restarts: u32) -> Unit {
+        Unit::parse(&format!("ActiveState={active_state}\nStatusText={status}\nNRestarts={restarts}\n"))
     }
 
     #[test]

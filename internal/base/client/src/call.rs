@@ -21,7 +21,7 @@ use crate::transport::Transport;
 use crate::{Client, Deadline};
 
 /// Creates the request stream for one attempt.
-type Requests = dyn Fn() -> BoxStream<'static, Bytes> + Send + Sync;
+type RequestStreamFactory = dyn Fn() -> BoxStream<'static, Bytes> + Send + Sync;
 
 impl Client {
     pub(crate) async fn unary<Q: Message, A: Message + Default>(
@@ -63,7 +63,7 @@ impl Client {
     pub(crate) fn streaming_encoded(
         &self,
         path: &'static str,
-        requests: Box<Requests>,
+        requests: Box<RequestStreamFactory>,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Streaming<Bytes>, UserError>> {
         let send = move |head: Request<()>| {
@@ -89,21 +89,21 @@ impl Client {
         send: impl Fn(Request<()>) -> Attempt,
     ) -> Result<T, UserError> {
         let retry_deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut last: Option<UserError> = None;
-        // The error of an attempt that may have applied the write. A later no-leader error says nothing about that
-        // attempt.
-        let mut in_doubt: Option<UserError> = None;
+        let mut last_error: Option<UserError> = None;
+        // The error of an attempt that may have applied the write. It takes precedence over a later no-leader error,
+        // which would wrongly imply that nothing was applied.
+        let mut unknown_outcome: Option<UserError> = None;
         for attempt in 0.. {
             let mut message = Request::new(());
             if let Some(authorization) = &self.authorization {
                 message.metadata_mut().insert("authorization", authorization.clone());
             }
-            if let Some(left) = deadline.left()
+            if let Some(remaining) = deadline.remaining()
                 && retry_mode != RetryMode::Stream
             {
                 // Give the daemon a slightly later deadline, so that the client times out first and reports its own
                 // error.
-                message.set_timeout(left + Duration::from_millis(500));
+                message.set_timeout(remaining + Duration::from_millis(500));
             }
             let status = match deadline.limit(send(message)).await {
                 Some(Ok(response)) => {
@@ -118,26 +118,26 @@ impl Client {
             }
             let mut error = jaco_proto::from_status(&status);
             if matches!(error.code, ErrorCode::NoLeader | ErrorCode::QuorumLost) {
-                error = in_doubt.clone().unwrap_or(error);
+                error = unknown_outcome.clone().unwrap_or(error);
             } else if retry_mode == RetryMode::Deduplicated && is_retryable(retry_mode, error.code) {
-                in_doubt = Some(self.final_error(retry_mode, error.clone()));
+                unknown_outcome = Some(self.final_error(retry_mode, error.clone()));
             }
-            let wait = backoff(attempt);
-            if !is_retryable(retry_mode, error.code) || Instant::now() + wait > retry_deadline {
+            let delay = backoff(attempt);
+            if !is_retryable(retry_mode, error.code) || Instant::now() + delay > retry_deadline {
                 // A status with details comes from the daemon, so its `unreachable` does not refer to this connection.
                 let is_from_daemon = !status.details().is_empty();
                 return Err(if is_from_daemon { error } else { self.final_error(retry_mode, error) });
             }
             tracing::debug!(code = %error.code, attempt, "call failed, retrying");
-            last = Some(error);
-            if deadline.limit(tokio::time::sleep(wait)).await.is_none() {
+            last_error = Some(error);
+            if deadline.limit(tokio::time::sleep(delay)).await.is_none() {
                 break;
             }
         }
-        Err(match last {
+        Err(match last_error {
             // The last error is more useful to the user than a timeout.
             Some(error) => self.final_error(retry_mode, error),
-            None => self.deadline_error(retry_mode, deadline.length()),
+            None => self.deadline_error(retry_mode, deadline.timeout()),
         })
     }
 
@@ -160,8 +160,8 @@ impl Client {
         }
     }
 
-    fn deadline_error(&self, retry_mode: RetryMode, length: Duration) -> UserError {
-        let seconds = length.as_secs_f64();
+    fn deadline_error(&self, retry_mode: RetryMode, timeout: Duration) -> UserError {
+        let seconds = timeout.as_secs_f64();
         match retry_mode {
             RetryMode::Read | RetryMode::Stream => UserError::new(
                 ErrorCode::Unreachable,

@@ -32,7 +32,7 @@ impl<S> Closable<S> {
     /// Also closes the connection when `is_idle` returns true. It is called on every read, and must wake the task
     /// whenever its result may change.
     #[must_use]
-    pub fn until_idle(self, is_idle: impl FnMut(&mut Context<'_>) -> bool + Send + 'static) -> Self {
+    pub fn with_idle_check(self, is_idle: impl FnMut(&mut Context<'_>) -> bool + Send + 'static) -> Self {
         Closable { is_idle: Some(Box::new(is_idle)), ..self }
     }
 }

@@ -78,7 +78,7 @@ async fn connect_socket(path: &Path) -> Result<Channel, UserError> {
     let connector = tower::service_fn(move |_| open(connector_path.clone()));
     match tokio::time::timeout(CONNECT_TIMEOUT, channel.connect_with_connector(connector)).await {
         Ok(Ok(channel)) => Ok(channel),
-        Ok(Err(error)) => Err(explain(path, &error)),
+        Ok(Err(error)) => Err(connect_error(path, &error)),
         Err(_) => Err(UserError::new(
             ErrorCode::Unreachable,
             format!(
@@ -96,11 +96,11 @@ async fn open(path: PathBuf) -> io::Result<TokioIo<UnixStream>> {
 }
 
 /// Converts a transport error using its underlying I/O error, which shows what is wrong with the socket.
-fn explain(path: &Path, error: &tonic::transport::Error) -> UserError {
+fn connect_error(path: &Path, error: &tonic::transport::Error) -> UserError {
     let mut cause = error.source();
     while let Some(inner) = cause {
         if let Some(io) = inner.downcast_ref::<io::Error>() {
-            return explain_io(path, io);
+            return socket_error(path, io);
         }
         cause = inner.source();
     }
@@ -112,14 +112,14 @@ fn explain(path: &Path, error: &tonic::transport::Error) -> UserError {
     .with("reason", error)
 }
 
-pub(crate) fn explain_io(path: &Path, error: &io::Error) -> UserError {
+pub(crate) fn socket_error(path: &Path, error: &io::Error) -> UserError {
     let shown = path.display();
-    let start = "start jacod (systemctl start jaco, or run jacod as root if there is no such unit), select another \
+    let advice = "start jacod (systemctl start jaco, or run jacod as root if there is no such unit), select another \
                  socket with --socket or JACO_SOCKET, or select a remote node with --server or JACO_SERVER";
     let (code, message) = match error.kind() {
-        io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("control socket {shown} does not exist; {start}")),
+        io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("control socket {shown} does not exist; {advice}")),
         io::ErrorKind::ConnectionRefused => {
-            (ErrorCode::Unreachable, format!("nothing is listening on control socket {shown}; {start}"))
+            (ErrorCode::Unreachable, format!("nothing is listening on control socket {shown}; {advice}"))
         }
         io::ErrorKind::PermissionDenied => (
             ErrorCode::PermissionDenied,
@@ -128,7 +128,7 @@ pub(crate) fn explain_io(path: &Path, error: &io::Error) -> UserError {
                  -aG jaco <user>, then log in again)"
             ),
         ),
-        _ => (ErrorCode::Unreachable, format!("cannot open control socket {shown}: {error}; {start}")),
+        _ => (ErrorCode::Unreachable, format!("cannot open control socket {shown}: {error}; {advice}")),
     };
     UserError::new(code, message).with("socket", shown).with("reason", error)
 }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_missing_permission_is_reported_with_the_group() {
-        let error = explain_io(Path::new("/run/jaco/jaco.sock"), &io::Error::from(io::ErrorKind::PermissionDenied));
+        let error = socket_error(Path::new("/run/jaco/jaco.sock"), &io::Error::from(io::ErrorKind::PermissionDenied));
         assert_eq!(error.code, ErrorCode::PermissionDenied);
         assert!(error.message.contains("root") && error.message.contains("group jaco"));
     }

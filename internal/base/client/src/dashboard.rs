@@ -35,10 +35,10 @@ impl Client {
             value.set_sensitive(true);
             request.headers_mut().insert(header::AUTHORIZATION, value);
         }
-        let doubt =
+        let outcome_warning =
             if request.method() == http::Method::GET { "" } else { ": the change may or may not have been applied" };
         let response = self.transport.clone().oneshot(request).await.map_err(|error| {
-            UserError::new(ErrorCode::Unreachable, format!("no response from {}{doubt}", self.endpoint))
+            UserError::new(ErrorCode::Unreachable, format!("no response from {}{outcome_warning}", self.endpoint))
                 .with("reason", error)
         })?;
         if !response.headers().contains_key(DASHBOARD_HEADER) {

@@ -8,23 +8,23 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline {
     at: Option<Instant>,
-    length: Duration,
+    timeout: Duration,
 }
 
 impl Deadline {
-    /// Returns a deadline that expires `length` from now.
-    pub fn after(length: Duration) -> Self {
-        Deadline { at: Instant::now().checked_add(length), length }
+    /// Returns a deadline that expires `timeout` from now.
+    pub fn after(timeout: Duration) -> Self {
+        Deadline { at: Instant::now().checked_add(timeout), timeout }
     }
 
     /// Returns a deadline that never expires.
     pub fn none() -> Self {
-        Deadline { at: None, length: Duration::MAX }
+        Deadline { at: None, timeout: Duration::MAX }
     }
 
     /// Returns the original timeout.
-    pub fn length(self) -> Duration {
-        self.length
+    pub fn timeout(self) -> Duration {
+        self.timeout
     }
 
     /// Returns the expiry instant, or `None` if there is no deadline.
@@ -33,13 +33,13 @@ impl Deadline {
     }
 
     /// Returns the remaining time: zero after expiry, `None` if there is no deadline.
-    pub fn left(self) -> Option<Duration> {
+    pub fn remaining(self) -> Option<Duration> {
         self.at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// Returns whether the deadline has passed.
     pub fn has_passed(self) -> bool {
-        self.left().is_some_and(|left| left.is_zero())
+        self.remaining().is_some_and(|remaining| remaining.is_zero())
     }
 
     /// Runs the future until the deadline. On timeout, drops the future and returns `None`.

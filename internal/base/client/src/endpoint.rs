@@ -153,8 +153,8 @@ impl Server {
     /// `usage` if the address is not `host:port`, or the name is neither a hostname nor an IP address.
     pub fn new(address: &str, name: Option<&str>) -> Result<Server, UserError> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-        let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-        if host.is_empty() || bare_v6 || port.parse::<u16>().is_err() {
+        let is_unbracketed_ipv6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
+        if host.is_empty() || is_unbracketed_ipv6 || port.parse::<u16>().is_err() {
             return Err(UserError::new(
                 ErrorCode::Usage,
                 format!(

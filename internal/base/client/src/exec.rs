@@ -20,18 +20,18 @@ use crate::{Client, Deadline, Events};
 const MAX_QUEUED_INPUT: usize = 4;
 
 /// A started call: the sender for further requests, and the response stream.
-type Exchange<M, A> = Result<(mpsc::Sender<M>, Events<A>), UserError>;
+type BidiCall<M, A> = Result<(mpsc::Sender<M>, Events<A>), UserError>;
 
 impl Client {
     /// Starts a command in a container. The returned sender carries its input; dropping the sender closes the input.
     /// The deadline applies only to starting the call.
-    pub async fn exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
-        self.exchange(&rpc::deploy::EXEC, &exec_start_request(start), deadline).await
+    pub async fn exec(&self, start: ExecStart, deadline: Deadline) -> BidiCall<ExecRequest, ExecResponse> {
+        self.bidi_streaming(&rpc::deploy::EXEC, &exec_start_request(start), deadline).await
     }
 
     /// Like [`Client::exec`], for the sandbox whose ID is `target`.
-    pub async fn sandbox_exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
-        self.exchange(&rpc::sandboxes::EXEC, &exec_start_request(start), deadline).await
+    pub async fn sandbox_exec(&self, start: ExecStart, deadline: Deadline) -> BidiCall<ExecRequest, ExecResponse> {
+        self.bidi_streaming(&rpc::sandboxes::EXEC, &exec_start_request(start), deadline).await
     }
 
     /// Starts replacing the contents of a volume. The returned sender carries the archive, followed by an end marker.
@@ -39,29 +39,29 @@ impl Client {
         &self,
         volume: VolumeOnNode,
         deadline: Deadline,
-    ) -> Exchange<RestoreVolumeRequest, VolumeEvent> {
+    ) -> BidiCall<RestoreVolumeRequest, VolumeEvent> {
         let first = RestoreVolumeRequest { message: Some(restore_volume_request::Message::Volume(volume)) };
-        self.exchange(&rpc::volumes::RESTORE, &first, deadline).await
+        self.bidi_streaming(&rpc::volumes::RESTORE, &first, deadline).await
     }
 
     /// Starts a build. The returned sender carries the build context. The deadline applies only to starting the call.
-    pub async fn build(&self, start: BuildStart, deadline: Deadline) -> Exchange<BuildRequest, BuildEvent> {
+    pub async fn build(&self, start: BuildStart, deadline: Deadline) -> BidiCall<BuildRequest, BuildEvent> {
         let first = BuildRequest { message: Some(build_request::Message::Start(start)) };
-        self.exchange(&rpc::builds::BUILD, &first, deadline).await
+        self.bidi_streaming(&rpc::builds::BUILD, &first, deadline).await
     }
 
     /// Starts an image push. The returned sender carries the layers. The deadline applies only to starting the call.
-    pub async fn push(&self, start: PushStart, deadline: Deadline) -> Exchange<PushRequest, PushEvent> {
+    pub async fn push(&self, start: PushStart, deadline: Deadline) -> BidiCall<PushRequest, PushEvent> {
         let first = PushRequest { message: Some(push_request::Message::Start(start)) };
-        self.exchange(&rpc::images::PUSH, &first, deadline).await
+        self.bidi_streaming(&rpc::images::PUSH, &first, deadline).await
     }
 
-    async fn exchange<M: Message + 'static, A: Message + Default>(
+    async fn bidi_streaming<M: Message + 'static, A: Message + Default>(
         &self,
         rpc: &Rpc<Streaming<M>, Streaming<A>>,
         first: &M,
         deadline: Deadline,
-    ) -> Exchange<M, A> {
+    ) -> BidiCall<M, A> {
         let first = Bytes::from(first.encode_to_vec());
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_INPUT);
         // All attempts share the input. The caller gets the sender only after an attempt has succeeded, so a failed one loses no input.

@@ -19,9 +19,8 @@ use crate::{Deadline, Server};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends a join request to `peer`, and returns the response and the CA certificate. The token's secret is added to the
-/// request only after the peer has proven that its certificate was signed by the CA pinned in the token, and that it is
-/// the node that was dialed.
+/// Sends a join request to `peer`, and returns the response and the CA certificate. The token's secret is sent only
+/// after the peer's certificate is verified against the CA pinned in the token and the expected node name.
 ///
 /// # Errors
 /// `ca_fingerprint_mismatch` for a different CA or node, before any secret is sent; `unreachable`; `outcome_unknown` if
@@ -52,17 +51,17 @@ pub async fn join(
     let tcp = tcp.map_err(|error| unreachable(error.to_string()))?;
     let connected = connector.connect(tcp, ExpectedNode::Named(peer.name.clone())).await;
     let stream = connected.map_err(|error| handshake_error(peer, &error).with("peer", peer))?;
-    let authority =
+    let ca_certificate =
         stream.authority().cloned().ok_or_else(|| unreachable("the peer presented no certificate".to_owned()))?;
-    let mut verified = Some(stream);
+    let mut verified_stream = Some(stream);
     let open = tower::service_fn(move |_| {
-        let stream = verified.take().map(TokioIo::new);
+        let stream = verified_stream.take().map(TokioIo::new);
         async move { stream.ok_or_else(|| std::io::Error::other("the connection has already been used")) }
     });
     let channel = ChannelEndpoint::from_static("http://node.jaco.internal").connect_with_connector(open).await;
     let channel = channel.map_err(|error| unreachable(error.to_string()))?;
     request.secret = token.secret().reveal().to_string();
-    let lost = |reason: String| {
+    let outcome_unknown = |reason: String| {
         UserError::new(
             ErrorCode::OutcomeUnknown,
             format!(
@@ -73,7 +72,7 @@ pub async fn join(
         .with("reason", reason)
     };
     match deadline.limit(ClusterClient::new(channel).join(request)).await {
-        Some(Ok(response)) => Ok((response.into_inner(), authority)),
+        Some(Ok(response)) => Ok((response.into_inner(), ca_certificate)),
         Some(Err(status)) => {
             let error = jaco_proto::from_status(&status);
             Err(match error.code {
@@ -84,11 +83,11 @@ pub async fn join(
                     );
                     UserError::new(ErrorCode::Unreachable, text).with("peer", peer)
                 }
-                ErrorCode::Unreachable => lost(error.message),
+                ErrorCode::Unreachable => outcome_unknown(error.message),
                 _ => error,
             })
         }
-        None => Err(lost("deadline exceeded".to_owned())),
+        None => Err(outcome_unknown("deadline exceeded".to_owned())),
     }
 }
 

@@ -32,8 +32,8 @@ use crate::codec::Messages;
 
 /// Between nodes, a TCP connection succeeds quickly or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A dead connection is closed after the interval plus the timeout. A session receives a response every second, so its
-/// connection needs no pings.
+/// A dead connection is closed after the interval plus the timeout. A node's session with the leader receives a
+/// response every second, so that connection needs no pings.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1100);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
@@ -41,8 +41,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 /// other.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Maximum number of concurrent log streams from one node. The node accepts slightly more calls per connection.
-const LOGS: usize = 1000;
+/// Maximum number of concurrent log streams from one peer, slightly below the peer's limit on calls per connection.
+const MAX_LOG_STREAMS: usize = 1000;
 
 /// HTTP/2 flow control windows of a connection.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ impl FlowControl {
     const CONTROL: FlowControl = FlowControl { stream_window: 1 << 20, connection_window: 4 << 20 };
     /// The connection window covers the windows of all log streams, so that stalled readers do not block the others.
     const LOGS: FlowControl =
-        FlowControl { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1) };
+        FlowControl { stream_window: 32 << 10, connection_window: (32 << 10) * (MAX_LOG_STREAMS as u32 + 1) };
 }
 
 /// Why a call to another node failed.
@@ -103,8 +103,8 @@ struct Inner {
     /// Returns the SHA-256 hashes (lowercase hex) of the keys that a node may use, or `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
     shared: Mutex<HashMap<(NodeId, Purpose), PooledConnection>>,
-    /// Addresses to try before the ones that callers pass.
-    moved: Mutex<HashMap<NodeId, String>>,
+    /// Addresses to try first for each node, before the address that the caller passes.
+    address_hints: Mutex<HashMap<NodeId, String>>,
 }
 
 /// The purpose of a shared connection. Logs use a separate one, because stalled readers can fill its window and Raft
@@ -149,7 +149,7 @@ impl NodeClient {
                 connector,
                 keys: OnceLock::new(),
                 shared: Mutex::default(),
-                moved: Mutex::default(),
+                address_hints: Mutex::default(),
             }),
         }
     }
@@ -157,8 +157,8 @@ impl NodeClient {
     /// Enables key pinning: a node is accepted only with a key whose hash `keys` returns for it (SHA-256, lowercase
     /// hex). If `keys` returns `None`, any key with a valid certificate is accepted. Only the first call has an effect.
     /// This is separate from [`NodeClient::new`] because the store that holds the keys is opened later.
-    pub fn expect_keys(&self, keys: impl Fn(NodeId) -> Option<Vec<String>> + Send + Sync + 'static) {
-        let _kept = self.inner.keys.set(Box::new(keys));
+    pub fn pin_keys(&self, keys: impl Fn(NodeId) -> Option<Vec<String>> + Send + Sync + 'static) {
+        let _already_set = self.inner.keys.set(Box::new(keys));
     }
 
     /// Returns whether the given node responds at this address, or `None` if nothing accepts connections there.
@@ -173,15 +173,15 @@ impl NodeClient {
     /// Sets an address to try first for the node. A wrong address is harmless, because every connection verifies the
     /// node's identity.
     pub fn set_address_hint(&self, node: NodeId, address: String) {
-        self.inner.moved().insert(node, address);
+        self.inner.address_hints().insert(node, address);
     }
 
-    /// Closes idle connections, except the Raft connections to the nodes in `ready_for`. Calls in flight continue.
-    pub fn close_idle(&self, ready_for: &[NodeId]) {
+    /// Closes idle connections, except the Raft connections to the nodes in `keep_connected`. Calls in flight continue.
+    pub fn close_idle(&self, keep_connected: &[NodeId]) {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
         connections.retain(|(node, purpose), pooled| {
             let is_used = Arc::strong_count(&pooled.connection) > 1 || pooled.used_at.elapsed() < IDLE_TIMEOUT;
-            is_used || (*purpose == Purpose::Control && ready_for.contains(node))
+            is_used || (*purpose == Purpose::Control && keep_connected.contains(node))
         });
     }
 
@@ -211,11 +211,11 @@ impl NodeClient {
             let connection = connection?;
             let responses = match connection.client().peer_stream(messages).await {
                 Ok(responses) => responses.into_inner(),
-                Err(status) => return Err(failure(&address, &status)),
+                Err(status) => return Err(call_error(&address, &status)),
             };
             let responses: MessageStream = Box::pin(responses.map(move |response| {
-                let _used_until_the_end = &connection;
-                response.map(|message| message.message).map_err(|status| failure(&address, &status))
+                let _connection_guard = &connection;
+                response.map(|message| message.message).map_err(|status| call_error(&address, &status))
             }));
             Ok(responses)
         })
@@ -232,8 +232,9 @@ impl NodeClient {
         let messages = Messages(messages);
         Box::pin(async move {
             let connection = connection?;
-            let responses = connection.client().session(messages).await.map_err(|status| failure(&address, &status))?;
-            Ok(holding(connection, responses.into_inner()))
+            let responses =
+                connection.client().session(messages).await.map_err(|status| call_error(&address, &status))?;
+            Ok(with_guard(connection, responses.into_inner()))
         })
     }
 
@@ -246,11 +247,13 @@ impl NodeClient {
     ) -> Result<ResponseStream<v1::LogsResponse>, NodeCallError> {
         let connection = self.shared(node, address, Purpose::Logs)?;
         let permit = Arc::clone(&connection.logs).try_acquire_owned().map_err(|_| {
-            let text = format!("this node already has {LOGS} log streams open to {address}; close some of them first");
-            NodeCallError::Remote(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
+            let text = format!(
+                "this node already has {MAX_LOG_STREAMS} log streams open to {address}; close some of them first"
+            );
+            NodeCallError::Remote(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_LOG_STREAMS))
         })?;
-        let lines = connection.client().logs(request).await.map_err(|status| failure(address, &status))?;
-        Ok(holding((connection, permit), lines.into_inner()))
+        let lines = connection.client().logs(request).await.map_err(|status| call_error(address, &status))?;
+        Ok(with_guard((connection, permit), lines.into_inner()))
     }
 
     /// Returns the shared connection to a node for this purpose. It is created on first use, and recreated when the
@@ -268,8 +271,11 @@ impl NodeClient {
             Purpose::Logs => FlowControl::LOGS,
         };
         let channel = self.channel(node, address, flow, CancellationToken::new())?;
-        let shared =
-            Arc::new(SharedConnection { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) });
+        let shared = Arc::new(SharedConnection {
+            address: address.to_owned(),
+            channel,
+            logs: Arc::new(Semaphore::new(MAX_LOG_STREAMS)),
+        });
         connections
             .insert((node, purpose), PooledConnection { connection: Arc::clone(&shared), used_at: Instant::now() });
         Ok(shared)
@@ -283,7 +289,7 @@ impl NodeClient {
         flow: FlowControl,
         closed: CancellationToken,
     ) -> Result<Channel, NodeCallError> {
-        let wrong = |error: tonic::transport::Error| NodeCallError::Unreachable {
+        let invalid_address = |error: tonic::transport::Error| NodeCallError::Unreachable {
             address: address.to_owned(),
             reason: error.to_string(),
         };
@@ -298,12 +304,12 @@ impl NodeClient {
             }
         });
         // The scheme is `http` because our connector handles TLS. HTTP/2 requires an authority, but no node reads it.
-        let endpoint = ChannelEndpoint::from_shared(format!("http://{address}")).map_err(wrong)?;
+        let endpoint = ChannelEndpoint::from_shared(format!("http://{address}")).map_err(invalid_address)?;
         Ok(endpoint
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            // A node that loses power does not close its connections. Without pings, an idle connection to it would
-            // stay open, and the first call after its reboot would fail, however much later that is.
+            // A node that loses power does not close its connections. Without pings, an idle connection to that node
+            // would stay open indefinitely, and the first call after the node's reboot would fail.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(flow.stream_window)
             .initial_connection_window_size(flow.connection_window)
@@ -312,9 +318,9 @@ impl NodeClient {
 }
 
 /// Keeps a value alive until the response stream is dropped.
-fn holding<T: 'static>(held: impl Send + 'static, responses: Streaming<T>) -> ResponseStream<T> {
+fn with_guard<T: 'static>(guard: impl Send + 'static, responses: Streaming<T>) -> ResponseStream<T> {
     Box::pin(responses.map(move |response| {
-        let _held_until_the_end = &held;
+        let _guard = &guard;
         response
     }))
 }
@@ -335,18 +341,18 @@ enum OpenError {
 }
 
 impl Inner {
-    fn moved(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, String>> {
-        self.moved.lock().unwrap_or_else(PoisonError::into_inner)
+    fn address_hints(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, String>> {
+        self.address_hints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn open(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
-        let moved = self.moved().get(&node).filter(|moved| *moved != address).cloned();
-        let Some(moved) = moved else { return self.open_at(node, address).await };
-        if let Ok(stream) = self.open_at(node, &moved).await {
+        let hint = self.address_hints().get(&node).filter(|hint| *hint != address).cloned();
+        let Some(hint) = hint else { return self.open_at(node, address).await };
+        if let Ok(stream) = self.open_at(node, &hint).await {
             return Ok(stream);
         }
         let stream = self.open_at(node, address).await?;
-        self.moved().remove(&node);
+        self.address_hints().remove(&node);
         Ok(stream)
     }
 
@@ -375,7 +381,7 @@ async fn with_deadline<T>(
 ) -> Result<T, NodeCallError> {
     match tokio::time::timeout(deadline, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(failure(address, &status)),
+        Ok(Err(status)) => Err(call_error(address, &status)),
         Err(_elapsed) => Err(NodeCallError::NoResponse {
             address: address.to_owned(),
             reason: format!("timed out after {deadline:?}"),
@@ -385,7 +391,7 @@ async fn with_deadline<T>(
 
 /// Converts the status of a failed call. A status without details comes from the transport library, not from the other
 /// node.
-fn failure(address: &str, status: &Status) -> NodeCallError {
+fn call_error(address: &str, status: &Status) -> NodeCallError {
     let mut cause = status.source();
     while let Some(error) = cause {
         if error.is::<OpenError>() {

@@ -32,7 +32,7 @@ pub(crate) type Authorization = MetadataValue<Ascii>;
 /// Errors: `usage` without a usable CA or client certificate; `ca_fingerprint_mismatch` if a server has an unexpected
 /// CA or name, in which case no secret was sent and no other server is tried; `unreachable`.
 pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authorization>), UserError> {
-    let (trust, authority) = trust(&remote.trust).await?;
+    let (trust, ca_certificate) = trust(&remote.trust).await?;
     let (credential, authorization) = match &remote.credentials {
         Credentials::Token(token) => {
             let header = Authorization::try_from(format!("Bearer {}", token.reveal().as_str()));
@@ -41,7 +41,7 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
             (None, Some(header))
         }
         Credentials::Certificate { certificate, key } => {
-            let credential = credential(certificate, key, authority.as_ref()).await?;
+            let credential = credential(certificate, key, ca_certificate.as_ref()).await?;
             (Some(LiveCredential::new(credential)), None)
         }
     };
@@ -59,7 +59,7 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .connect_with_connector(open)
         .await
-        .map_err(|error| explain(remote, &error))?;
+        .map_err(|error| connect_error(remote, &error))?;
     Ok((channel, authorization))
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
 struct DialError(UserError);
 
 /// Extracts the dialer's error from the transport library's error chain.
-fn explain(remote: &Remote, error: &tonic::transport::Error) -> UserError {
+fn connect_error(remote: &Remote, error: &tonic::transport::Error) -> UserError {
     let mut cause = error.source();
     while let Some(inner) = cause {
         if let Some(DialError(error)) = inner.downcast_ref::<DialError>() {
@@ -188,20 +188,24 @@ async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), User
 }
 
 /// Reads a client certificate and its key.
-async fn credential(certificate: &Path, key: &Path, authority: Option<&Certificate>) -> Result<Credential, UserError> {
+async fn credential(
+    certificate: &Path,
+    key: &Path,
+    ca_certificate: Option<&Certificate>,
+) -> Result<Credential, UserError> {
     let unusable = |path: &Path, reason: String| {
         UserError::new(ErrorCode::Usage, format!("cannot use the client certificate: {}: {reason}", path.display()))
             .with("path", path.display())
     };
     let text =
         tokio::fs::read_to_string(certificate).await.map_err(|error| unusable(certificate, error.to_string()))?;
-    let own = Certificate::from_pem(&text).map_err(|error| unusable(certificate, error.to_string()))?;
+    let client_certificate = Certificate::from_pem(&text).map_err(|error| unusable(certificate, error.to_string()))?;
     let text = tokio::fs::read_to_string(key).await.map_err(|error| unusable(key, error.to_string()))?;
-    let private = PrivateKey::from_pem(&text).map_err(|error| unusable(key, error.to_string()))?;
+    let private_key = PrivateKey::from_pem(&text).map_err(|error| unusable(key, error.to_string()))?;
     // A credential also includes the CA certificate. Servers do not need it, so fall back to the client's own
     // certificate.
-    let authority = authority.unwrap_or(&own);
-    Credential::new(&own, &private, authority).map_err(|error| unusable(key, error.to_string()))
+    let ca_certificate = ca_certificate.unwrap_or(&client_certificate);
+    Credential::new(&client_certificate, &private_key, ca_certificate).map_err(|error| unusable(key, error.to_string()))
 }
 
 #[cfg(test)]

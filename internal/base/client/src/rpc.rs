@@ -92,7 +92,7 @@ calls! {
     /// Returns the cluster settings.
     get_settings = settings::GET(GetSettingsRequest) -> SettingsResponse, Read;
     /// Returns the blobs that are missing on the node.
-    lacking_blobs = blobs::LACKING(BlobList) -> BlobList, Read;
+    missing_blobs = blobs::LACKING(BlobList) -> BlobList, Read;
     /// Stores a chunk of a blob. Idempotent.
     write_blob = blobs::WRITE(BlobPiece) -> WriteBlobResponse, Read;
     /// Replicates blobs to a quorum. One call may replicate only some of them.
@@ -113,7 +113,7 @@ calls! {
     node_labels = node_labels::GET(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// Lists the volumes on all nodes.
     volume_list = volumes::LIST(ListRequest) -> ListVolumesResponse, Read;
-    /// Abandons a valid copy of a volume.
+    /// Abandons a valid volume copy in favor of another copy or an empty volume.
     volume_choose = volumes::CHOOSE(ChooseCopyRequest) -> ChooseCopyResponse, NotIdempotent;
     /// Returns the schedules and results of repository backups.
     backup_status = backups::STATUS(BackupStatusRequest) -> BackupStatus, Read;

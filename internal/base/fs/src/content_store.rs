@@ -15,7 +15,7 @@ use crate::if_present;
 pub struct ContentStore(pub PathBuf);
 
 /// A file in a [`ContentStore`].
-pub struct Stored<Digest> {
+pub struct StoredBlob<Digest> {
     /// The digest in the file name.
     pub digest: Digest,
     /// The path of the file.
@@ -48,12 +48,15 @@ impl ContentStore {
     }
 
     /// Lists the files whose names `parse` accepts. Metadata is read lazily, so that a cleanup sees uses that happen while it runs.
-    pub fn list<D>(&self, parse: fn(&Path) -> Option<D>) -> io::Result<impl Iterator<Item = io::Result<Stored<D>>>> {
-        let stored = move |entry: fs::DirEntry| {
+    pub fn list<D>(
+        &self,
+        parse: fn(&Path) -> Option<D>,
+    ) -> io::Result<impl Iterator<Item = io::Result<StoredBlob<D>>>> {
+        let to_blob = move |entry: fs::DirEntry| {
             let (digest, file) = (parse(entry.file_name().as_ref())?, entry.metadata().ok()?);
-            Some(Stored { digest, path: entry.path(), size: file.len(), used_at: file.modified().ok()? })
+            Some(StoredBlob { digest, path: entry.path(), size: file.len(), used_at: file.modified().ok()? })
         };
         let entries = if_present(fs::read_dir(&self.0))?.into_iter().flatten();
-        Ok(entries.filter_map(move |entry| entry.map(stored).transpose()))
+        Ok(entries.filter_map(move |entry| entry.map(to_blob).transpose()))
     }
 }

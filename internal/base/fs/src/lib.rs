@@ -13,7 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 pub use atomic::{AtomicFile, Durability, write_atomic};
-pub use content_store::{ContentStore, Stored};
+pub use content_store::{ContentStore, StoredBlob};
 pub use hashing::{Hashing, sha256};
 pub use owner::Owner;
 

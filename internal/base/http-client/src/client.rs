@@ -1,4 +1,4 @@
-//! Sends each request on its own connection, so that no task outlives it.
+//! Sends HTTP requests, each on its own connection, so that no background task outlives a request.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -28,7 +28,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// How long the system's root certificates are cached.
 const ROOTS_TTL: Duration = Duration::from_mins(10);
-/// Each CA set has its own copy of the system CAs.
+/// Maximum number of cached TLS connectors. Each one stores its own copy of the system root certificates.
 const MAX_ROOT_SETS: usize = 8;
 /// Shorter than the timeouts of all callers, so that the error for an unresponsive proxy names the proxy.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,8 +73,8 @@ pub struct Reply {
     pub status: StatusCode,
     /// The delay from the `Retry-After` header.
     pub retry_after: Option<Duration>,
-    /// Empty if the body was too large, timed out or was interrupted. Never show it: the server may be one that users
-    /// cannot access themselves.
+    /// Empty if the body was too large, timed out or was interrupted. Never show it to users, who could otherwise read
+    /// from internal servers (SSRF).
     pub body: Bytes,
 }
 
@@ -130,7 +130,7 @@ impl Client {
         extra_roots: &str,
         address_timeout: Option<Duration>,
     ) -> io::Result<Connection> {
-        let (proxy, is_plain) = (self.proxies.select(url), url.scheme() == "http");
+        let (proxy, is_plain_http) = (self.proxies.select(url), url.scheme() == "http");
         let stream: Box<dyn Stream> = match (&proxy, address_timeout) {
             (None, None) => Box::new(connect(url).await?),
             (None, Some(timeout)) => Box::new(connect_sequentially(url, timeout).await?),
@@ -138,23 +138,26 @@ impl Client {
                 let opened = Box::pin(async {
                     let address = Url::parse(&proxy.uri().to_string()).map_err(io::Error::other)?;
                     // The destination's CAs must not be able to impersonate the proxy, which receives credentials of its own.
-                    let stream = self.secure(&address, Box::new(connect(&address).await?), "").await?;
-                    if is_plain { Ok(stream) } else { tunnel(stream, proxy, socket_uri(url, "https")?).await }
+                    let stream = self.wrap_tls(&address, Box::new(connect(&address).await?), "").await?;
+                    if is_plain_http { Ok(stream) } else { tunnel(stream, proxy, socket_uri(url, "https")?).await }
                 });
                 within(PROXY_TIMEOUT, opened).await.map_err(|error| proxy_error(proxy, &error))?
             }
         };
-        Ok(Connection { stream: self.secure(url, stream, extra_roots).await?, forwarder: proxy.filter(|_| is_plain) })
+        Ok(Connection {
+            stream: self.wrap_tls(url, stream, extra_roots).await?,
+            forward_proxy: proxy.filter(|_| is_plain_http),
+        })
     }
 
-    async fn secure(&self, url: &Url, stream: Box<dyn Stream>, extra_roots: &str) -> io::Result<Box<dyn Stream>> {
+    async fn wrap_tls(&self, url: &Url, stream: Box<dyn Stream>, extra_roots: &str) -> io::Result<Box<dyn Stream>> {
         if url.scheme() == "http" {
             return Ok(stream);
         }
         Ok(Box::new(self.connector(extra_roots).await?.connect(server_name(url), stream).await?))
     }
 
-    /// Returns a TLS connector that trusts the system roots and `extra_roots`. Fails if those are not PEM.
+    /// Returns a TLS connector that trusts the system roots and `extra_roots`. Fails if `extra_roots` is not PEM.
     pub async fn connector(&self, extra_roots: &str) -> io::Result<WebConnector> {
         let mut cached = self.connectors.lock().await;
         cached.retain(|(_, loaded_at, _)| loaded_at.elapsed() < ROOTS_TTL);

@@ -77,7 +77,7 @@ pub async fn connect(url: &Url) -> io::Result<TcpStream> {
     Ok(stream?.into_inner())
 }
 
-/// Tries the addresses of a URL's host one after another, each for `limit`.
+/// Tries the addresses of a URL's host one after another, with `limit` as the timeout for each.
 pub(crate) async fn connect_sequentially(url: &Url, limit: Duration) -> io::Result<TcpStream> {
     let mut last_error = io::ErrorKind::NotFound.into();
     for address in tokio::net::lookup_host((server_name(url), url.port_or_known_default().unwrap_or_default())).await? {
@@ -91,6 +91,7 @@ pub(crate) async fn connect_sequentially(url: &Url, limit: Duration) -> io::Resu
 
 /// Fails with `TimedOut` if `work` takes longer than `limit`.
 pub async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", limit.as_secs())));
-    timeout(limit, work).await.unwrap_or_else(late)
+    let timed_out =
+        |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", limit.as_secs())));
+    timeout(limit, work).await.unwrap_or_else(timed_out)
 }

@@ -27,13 +27,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub struct Connection {
     pub(crate) stream: Box<dyn Stream>,
     /// The proxy that forwards a plain HTTP request. `None` for a direct connection or a tunnel.
-    pub(crate) forwarder: Option<Intercept>,
+    pub(crate) forward_proxy: Option<Intercept>,
 }
 
 impl Connection {
     /// Uses a stream that is already connected to the server.
     pub fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Connection {
-        Connection { stream: Box::new(stream), forwarder: None }
+        Connection { stream: Box::new(stream), forward_proxy: None }
     }
 
     /// Sends a request as [`send`](Self::send) does, and reads a body of at most `limit` bytes.
@@ -56,12 +56,12 @@ impl Connection {
         let headers = request.headers_mut();
         headers.insert(HOST, host.as_str().parse().map_err(io::Error::other)?);
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(concat!("jaco/", env!("CARGO_PKG_VERSION"))));
-        match &self.forwarder {
+        match &self.forward_proxy {
             Some(proxy) => headers.extend(proxy.basic_auth().map(|value| (PROXY_AUTHORIZATION, value.clone()))),
             None => *request.uri_mut() = path.into(),
         }
         let result = within(timeout, Box::pin(exchange(self.stream, request, timeout))).await;
-        let Some(proxy) = self.forwarder else { return result };
+        let Some(proxy) = self.forward_proxy else { return result };
         match result {
             Ok(response) if response.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
                 Err(proxy_error(&proxy, &io::Error::other("proxy authorization required")))
@@ -79,8 +79,16 @@ async fn exchange(stream: Box<dyn Stream>, request: Request<Bytes>, timeout: Dur
     let mut driver = connection.map(drop).boxed().fuse();
     let (head, body) =
         drive(&mut driver, sender.send_request(request.map(Full::new))).await.map_err(io::Error::other)?.into_parts();
-    let size = body.size_hint().exact();
-    Ok(Response { status: head.status, headers: head.headers, size, is_redirected: false, body, driver, timeout })
+    let content_length = body.size_hint().exact();
+    Ok(Response {
+        status: head.status,
+        headers: head.headers,
+        content_length,
+        is_redirected: false,
+        body,
+        driver,
+        timeout,
+    })
 }
 
 type Driver = Fuse<BoxFuture<'static, ()>>;
@@ -102,8 +110,8 @@ pub struct Response {
     /// The headers.
     pub headers: HeaderMap,
     /// The `Content-Length`.
-    pub size: Option<u64>,
-    /// Set by a caller that followed a redirect to this response, whose body may then repeat a signed URL.
+    pub content_length: Option<u64>,
+    /// Set by a caller that followed a redirect to this response. The body may then echo a signed URL.
     pub is_redirected: bool,
     body: Incoming,
     driver: Driver,
@@ -111,7 +119,7 @@ pub struct Response {
 }
 
 impl Response {
-    /// Reads the next chunk of the body, or `None` at its end. A stall is `TimedOut`.
+    /// Reads the next chunk of the body, or returns `None` at its end. Fails with `TimedOut` if the server stalls.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let data = async {
             while let Some(frame) = drive(&mut self.driver, self.body.frame()).await {
@@ -124,11 +132,11 @@ impl Response {
         within(self.timeout, data).await
     }
 
-    /// Reads the complete body. More than `limit` bytes are `FileTooLarge`.
+    /// Reads the complete body. Fails with `FileTooLarge` if it exceeds `limit` bytes.
     pub async fn read(&mut self, limit: usize) -> io::Result<Bytes> {
         let too_large =
             || io::Error::new(io::ErrorKind::FileTooLarge, format!("the response is larger than {limit} bytes"));
-        if self.size.is_some_and(|size| size > limit as u64) {
+        if self.content_length.is_some_and(|content_length| content_length > limit as u64) {
             return Err(too_large());
         }
         within(self.timeout, async {

@@ -15,7 +15,7 @@ use url::Url;
 use crate::connection::{server_name, socket_uri};
 use crate::text::cause;
 
-/// Destinations that mean something else on the proxy's host, in the syntax of `NO_PROXY`.
+/// Local destinations, which a proxy would resolve to its own host or not at all. In `NO_PROXY` syntax.
 const ALWAYS_DIRECT: &str = "localhost,127.0.0.0/8,::1,::ffff:127.0.0.0/104,0.0.0.0,::,jaco.internal";
 
 type HostFilter = dyn Fn(&str) -> bool + Send + Sync;
@@ -56,7 +56,8 @@ impl Proxies {
     }
 }
 
-/// Rejects SOCKS, and credentials with an unencoded `@`, `/`, `?` or `#`, part of which would appear in errors as the proxy's host.
+/// Rejects SOCKS URLs, and credentials with an unencoded `@`, `/`, `?` or `#`. Part of such credentials would be parsed
+/// as the proxy's host and leak into errors.
 fn is_supported(url: &str) -> bool {
     let Ok(uri) = url.parse::<Uri>() else { return false };
     let has_credentials = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));

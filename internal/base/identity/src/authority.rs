@@ -46,7 +46,7 @@ pub(crate) const MAX_TIME_MS: u64 = 16_725_225_600_000;
 pub struct NodeGrant {
     /// The node ID.
     pub node_id: NodeId,
-    /// The cluster's current incarnation.
+    /// The cluster's current incarnation ID, which changes on every recovery or restore.
     pub incarnation: u64,
     /// The node's hostname.
     pub hostname: Hostname,
@@ -111,10 +111,10 @@ pub enum SignError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The validity is zero or longer than a year.
-    #[error("certificate validity must be greater than zero and at most 365 days, got {asked:?}")]
+    #[error("certificate validity must be greater than zero and at most 365 days, got {requested:?}")]
     Validity {
         /// The requested validity.
-        asked: Duration,
+        requested: Duration,
     },
     /// Too many names or addresses.
     #[error("a node certificate can have at most {MAX_ADDRESSES} names and {MAX_ADDRESSES} addresses, got {found}")]
@@ -152,15 +152,15 @@ impl Authority {
         if now_ms >= MAX_TIME_MS {
             return Err(AuthorityError::Clock { now_ms });
         }
-        let library = |error: rcgen::Error| AuthorityError::Library { reason: error.to_string() };
+        let library_error = |error: rcgen::Error| AuthorityError::Library { reason: error.to_string() };
         let subject = Subject::Authority { cluster_id: cluster_id.to_owned() };
         let period = Period::starting(now_ms, CA_VALIDITY, CA_BACKDATING);
-        let mut params =
-            parameters(&subject, &format!("JACO {cluster_id}"), period, Vec::new(), serial()?).map_err(library)?;
+        let mut params = parameters(&subject, &format!("JACO {cluster_id}"), period, Vec::new(), serial()?)
+            .map_err(library_error)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = PrivateKey::generate()?;
-        let certificate = params.self_signed(&key.pair()?).map_err(library)?;
+        let certificate = params.self_signed(&key.pair()?).map_err(library_error)?;
         Authority::assemble(Certificate::from_der(certificate.der())?, key)
     }
 
@@ -225,11 +225,11 @@ impl Authority {
             node_id: grant.node_id,
             incarnation: grant.incarnation,
         };
-        let sans = alternative_names(&names).map_err(library)?;
+        let sans = alternative_names(&names).map_err(library_error)?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let period =
             self.period(grant.validity, MAX_VALIDITY.saturating_sub(grant.validity).max(MIN_BACKDATING), now_ms)?;
-        let params = parameters(&subject, grant.hostname.as_str(), period, sans, serial()?).map_err(library)?;
+        let params = parameters(&subject, grant.hostname.as_str(), period, sans, serial()?).map_err(library_error)?;
         self.sign(request, params, usages)
     }
 
@@ -247,14 +247,15 @@ impl Authority {
             role: grant.role,
         };
         let period = self.period(grant.validity, MIN_BACKDATING, now_ms)?;
-        let params = parameters(&subject, grant.identity.as_str(), period, Vec::new(), serial()?).map_err(library)?;
+        let params =
+            parameters(&subject, grant.identity.as_str(), period, Vec::new(), serial()?).map_err(library_error)?;
         self.sign(request, params, vec![ExtendedKeyUsagePurpose::ClientAuth])
     }
 
     /// Returns the validity period of a certificate signed now, clamped to that of the CA.
     fn period(&self, validity: Duration, backdating: Duration, now_ms: u64) -> Result<Period, SignError> {
         if validity < Duration::from_secs(1) || validity > MAX_VALIDITY {
-            return Err(SignError::Validity { asked: validity });
+            return Err(SignError::Validity { requested: validity });
         }
         let info = self.certificate.info();
         if now_ms < info.not_before_ms || now_ms >= info.not_after_ms {
@@ -276,7 +277,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
-        let signed = params.signed_by(request.key(), &self.issuer).map_err(library)?;
+        let signed = params.signed_by(request.key(), &self.issuer).map_err(library_error)?;
         Certificate::from_der(signed.der()).map_err(|error| SignError::Library { reason: error.to_string() })
     }
 }
@@ -306,7 +307,7 @@ impl Period {
 
 // By value, because `map_err` passes it that way.
 #[allow(clippy::needless_pass_by_value)]
-fn library(error: rcgen::Error) -> SignError {
+fn library_error(error: rcgen::Error) -> SignError {
     SignError::Library { reason: error.to_string() }
 }
 

@@ -62,7 +62,7 @@ pub struct Certificate {
 impl Certificate {
     /// Parses a DER-encoded certificate.
     pub fn from_der(der: &[u8]) -> Result<Certificate, CertificateError> {
-        let info = read(der)?;
+        let info = parse_info(der)?;
         Ok(Certificate { der: CertificateDer::from(der.to_vec()), info })
     }
 
@@ -113,7 +113,7 @@ impl fmt::Debug for Certificate {
     }
 }
 
-fn read(der: &[u8]) -> Result<CertificateInfo, CertificateError> {
+fn parse_info(der: &[u8]) -> Result<CertificateInfo, CertificateError> {
     let malformed = |reason: String| CertificateError::Malformed { reason };
     if der.len() > MAX_BYTES {
         return Err(malformed(format!("{} bytes exceeds the limit of {MAX_BYTES}", der.len())));
@@ -162,19 +162,19 @@ fn addresses_of(certificate: &X509Certificate<'_>) -> Vec<IpAddr> {
 
 /// Parses the subject from the certificate's only URI SAN.
 fn subject_of(certificate: &X509Certificate<'_>) -> Result<Subject, CertificateError> {
-    let foreign = |reason: String| CertificateError::NotJaco { reason };
+    let not_jaco = |reason: String| CertificateError::NotJaco { reason };
     let names = certificate
         .subject_alternative_name()
         .map_err(|error| CertificateError::Malformed { reason: error.to_string() })?
-        .ok_or_else(|| foreign("no subject alternative names".to_owned()))?;
+        .ok_or_else(|| not_jaco("no subject alternative names".to_owned()))?;
     let mut uris = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
     match (uris.next(), uris.next()) {
-        (Some(uri), None) => uri.parse().map_err(|error: crate::InvalidSubject| foreign(error.to_string())),
-        (None, _) => Err(foreign("no URI in the subject alternative names".to_owned())),
-        (Some(_), Some(_)) => Err(foreign("more than one URI in the subject alternative names".to_owned())),
+        (Some(uri), None) => uri.parse().map_err(|error: crate::InvalidSubject| not_jaco(error.to_string())),
+        (None, _) => Err(not_jaco("no URI in the subject alternative names".to_owned())),
+        (Some(_), Some(_)) => Err(not_jaco("more than one URI in the subject alternative names".to_owned())),
     }
 }
 

@@ -74,7 +74,7 @@ pub enum FileError {
 
 /// A node certificate with its key and CA.
 #[derive(Debug)]
-pub struct Installed {
+pub struct InstalledCertificate {
     /// The node's certificate.
     pub certificate: Certificate,
     /// The private key.
@@ -94,7 +94,7 @@ pub struct JoinRecord {
     pub node_id: NodeId,
     /// The hostname that the node joined with.
     pub hostname: Hostname,
-    /// The incarnation of the cluster that it joined.
+    /// The cluster's incarnation ID at join time. It changes on every recovery or restore.
     pub incarnation: u64,
     /// SHA-256 fingerprint of the CA certificate, as 64 hex digits.
     pub ca_fingerprint: String,
@@ -171,7 +171,7 @@ impl NodeDirectory {
         Ok(key)
     }
 
-    /// Replaces the CAs that the node trusts from its next start.
+    /// Replaces the trusted CAs. The change takes effect when the node next starts.
     pub fn trust(&self, authorities: &[Certificate]) -> Result<(), FileError> {
         let text: String = authorities.iter().map(Certificate::to_pem).collect();
         self.write(CA_CERTIFICATE, text.as_bytes(), GROUP_READABLE_MODE)
@@ -191,11 +191,11 @@ impl NodeDirectory {
         }
         self.trust(std::slice::from_ref(authority))?;
         self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE_MODE)?;
-        if pending { self.adopt_pending_key() } else { Ok(()) }
+        if pending { self.promote_pending_key() } else { Ok(()) }
     }
 
     /// Loads the installed certificate, if any. Completes an installation that a crash interrupted.
-    pub fn load(&self) -> Result<Option<Installed>, FileError> {
+    pub fn load(&self) -> Result<Option<InstalledCertificate>, FileError> {
         let Some(certificate) = self.read_certificate(CERTIFICATE)? else { return Ok(None) };
         let Some(authorities) = self.read_authorities()? else { return Ok(None) };
         for authority in &authorities {
@@ -207,12 +207,12 @@ impl NodeDirectory {
         let authority = trusted.issuer(&certificate).ok_or_else(not_signed)?;
         let public_key = certificate.info().public_key;
         if let Some(key) = self.read_key(KEY)?.filter(|key| key.public_key() == public_key) {
-            return Ok(Some(Installed { certificate, key, authority, authorities }));
+            return Ok(Some(InstalledCertificate { certificate, key, authority, authorities }));
         }
         match self.read_key(NEXT_KEY)?.filter(|key| key.public_key() == public_key) {
             Some(key) => {
-                self.adopt_pending_key()?;
-                Ok(Some(Installed { certificate, key, authority, authorities }))
+                self.promote_pending_key()?;
+                Ok(Some(InstalledCertificate { certificate, key, authority, authorities }))
             }
             None => Err(FileError::KeyMissing { path: self.path.join(CERTIFICATE) }),
         }
@@ -280,7 +280,7 @@ impl NodeDirectory {
         sync_directory(&self.path).map_err(|source| FileError::Io { path: self.path.clone(), source })
     }
 
-    fn adopt_pending_key(&self) -> Result<(), FileError> {
+    fn promote_pending_key(&self) -> Result<(), FileError> {
         let path = self.path.join(KEY);
         fs::rename(self.path.join(NEXT_KEY), &path)
             .and_then(|()| sync_directory(&self.path))

@@ -44,7 +44,7 @@ pub use encryption::{
     Ciphertext, DataKey, DataKeyCopy, EncryptionContext, EncryptionError, EncryptionPublicKey, EncryptionSecretKey,
     KeyCopyError, Keyring, RecoveryKey, RecoveryKeyError,
 };
-pub use files::{FileError, Installed, JoinRecord, JoinedNode, NodeDirectory};
+pub use files::{FileError, InstalledCertificate, JoinRecord, JoinedNode, NodeDirectory};
 pub use hash::{Fingerprint, PublicKeyHash};
 pub use hexadecimal::InvalidHex;
 pub use key::{KeyError, PrivateKey};

@@ -46,11 +46,11 @@ pub fn load_node_id(data_dir: &Path) -> Result<Option<NodeId>, NodeIdError> {
     }
 }
 
-/// Returns the node ID. If there is none yet, stores `fresh` as the ID; it must be random.
+/// Returns the node ID. If there is none yet, stores `random_id` as the ID.
 ///
 /// # Errors
 /// The file cannot be read or written, or does not contain a node ID.
-pub fn load_or_create_node_id(data_dir: &Path, fresh: u64) -> Result<NodeId, NodeIdError> {
+pub fn load_or_create_node_id(data_dir: &Path, random_id: u64) -> Result<NodeId, NodeIdError> {
     if let Some(id) = load_node_id(data_dir)? {
         return Ok(id);
     }
@@ -59,7 +59,7 @@ pub fn load_or_create_node_id(data_dir: &Path, fresh: u64) -> Result<NodeId, Nod
     let failed = |source| NodeIdError::Io { path: path.clone(), source };
     let owner = Owner::of(data_dir).map_err(failed)?;
     replace::directory(&dir, DIRECTORY_MODE, owner).map_err(failed)?;
-    let id = NodeId(fresh);
+    let id = NodeId(random_id);
     replace::file(&path, format!("{id}\n").as_bytes(), 0o600, owner).map_err(failed)?;
     Ok(id)
 }

@@ -133,7 +133,7 @@ impl CertificateRequest {
         if matches!(params.is_ca, IsCa::Ca(_)) {
             return Err(RequestError::Privileges { what: "CA privileges" });
         }
-        let own = |name: &str| {
+        let is_caller_name = |name: &str| {
             let mut names = caller.hostname.iter().chain(&caller.names);
             names.any(|host| host.as_str().eq_ignore_ascii_case(name))
         };
@@ -146,7 +146,7 @@ impl CertificateRequest {
         }
         for name in &params.subject_alt_names {
             let allowed = match name {
-                SanType::DnsName(name) => own(name.as_str()),
+                SanType::DnsName(name) => is_caller_name(name.as_str()),
                 SanType::IpAddress(address) => caller.addresses.contains(address),
                 // The library's enum is non-exhaustive. Nodes have no other kinds of names.
                 _ => false,

@@ -28,7 +28,7 @@ pub enum Subject {
         cluster_id: String,
         /// The node ID.
         node_id: NodeId,
-        /// The incarnation of the cluster that the certificate was issued in.
+        /// The cluster's incarnation ID at the time of signing. It changes on every recovery or restore.
         incarnation: u64,
     },
     /// An operator.

@@ -126,7 +126,7 @@ impl fmt::Debug for JoinSecret {
 pub enum InvalidJoinToken {
     /// The input does not contain exactly one dot.
     #[error("invalid join token: expected <secret>.<CA fingerprint>; copy the entire token")]
-    Form,
+    Format,
     /// The part before the dot is not valid.
     #[error("invalid secret in the join token (before the dot): {0}; copy the entire token")]
     Secret(InvalidHex),
@@ -157,9 +157,9 @@ impl JoinToken {
 
     /// Parses a token, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<JoinToken, InvalidJoinToken> {
-        let (secret, fingerprint) = text.trim().split_once('.').ok_or(InvalidJoinToken::Form)?;
+        let (secret, fingerprint) = text.trim().split_once('.').ok_or(InvalidJoinToken::Format)?;
         if fingerprint.contains('.') {
-            return Err(InvalidJoinToken::Form);
+            return Err(InvalidJoinToken::Format);
         }
         let fingerprint = fingerprint.parse().map_err(InvalidJoinToken::Fingerprint)?;
         Ok(JoinToken { secret: JoinSecret::parse(secret)?, fingerprint })

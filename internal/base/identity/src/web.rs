@@ -113,22 +113,22 @@ impl WebCertificateInfo {
     pub fn read(text: &str) -> Result<Self, WebError> {
         let chain = read_chain(text)?;
         let parsed = parse(&chain)?;
-        let first = parsed.first().ok_or_else(no_certificate)?;
-        let issuer = first.issuer().iter_organization().chain(first.issuer().iter_common_name());
+        let leaf = parsed.first().ok_or_else(no_certificate)?;
+        let issuer = leaf.issuer().iter_organization().chain(leaf.issuer().iter_common_name());
         let issuer = issuer.filter_map(|part| part.as_str().ok()).collect::<Vec<_>>().join(" ");
-        let key_id = first.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        let key_id = leaf.extensions().iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(found) => found.key_identifier.as_ref(),
             _ => None,
         });
         Ok(WebCertificateInfo {
             chain: chain.iter().map(|der| pem("CERTIFICATE", der).to_string()).collect(),
-            domains: dns_names_of(first).iter().filter_map(|name| Domain::new(name).ok()).collect(),
+            domains: dns_names_of(leaf).iter().filter_map(|name| Domain::new(name).ok()).collect(),
             issuer: issuer.chars().filter(|c| !c.is_control()).take(128).collect(),
-            serial: hex::encode(first.raw_serial()),
-            not_before_ms: milliseconds(first.validity().not_before.timestamp()),
-            not_after_ms: milliseconds(first.validity().not_after.timestamp()),
+            serial: hex::encode(leaf.raw_serial()),
+            not_before_ms: milliseconds(leaf.validity().not_before.timestamp()),
+            not_after_ms: milliseconds(leaf.validity().not_after.timestamp()),
             renewal_id: key_id
-                .map(|id| (BASE64_URL_SAFE_NO_PAD.encode(id.0), BASE64_URL_SAFE_NO_PAD.encode(first.raw_serial()))),
+                .map(|id| (BASE64_URL_SAFE_NO_PAD.encode(id.0), BASE64_URL_SAFE_NO_PAD.encode(leaf.raw_serial()))),
         })
     }
 }
@@ -137,9 +137,9 @@ impl WebCertificate {
     /// Checks that the key matches the certificate, and that any intermediates include its issuer.
     pub fn check(&self) -> Result<WebCertificateInfo, WebError> {
         certified_key(self)?;
-        if let [first, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
+        if let [leaf, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
             && !rest.is_empty()
-            && !rest.iter().any(|other| other.subject().to_string() == first.issuer().to_string())
+            && !rest.iter().any(|other| other.subject().to_string() == leaf.issuer().to_string())
         {
             return Err(WebError::of(
                 "the chain's intermediate certificates do not include the issuer of the first certificate",

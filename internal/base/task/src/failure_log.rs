@@ -18,7 +18,7 @@ pub struct FailureLog {
 
 #[derive(Debug)]
 struct CurrentFailure {
-    text: String,
+    message: String,
     since: Instant,
     logged_at: Instant,
     count: u64,
@@ -35,9 +35,9 @@ pub struct FailureReport {
 
 impl FailureLog {
     /// Records a failure. Returns `Some` if it should be logged now.
-    pub fn failed(&mut self, text: &str, now: Instant) -> Option<FailureReport> {
+    pub fn failed(&mut self, message: &str, now: Instant) -> Option<FailureReport> {
         match &mut self.current {
-            Some(current) if current.text == text => {
+            Some(current) if current.message == message => {
                 current.count += 1;
                 if now.duration_since(current.logged_at) < REMINDER_INTERVAL {
                     return None;
@@ -46,7 +46,8 @@ impl FailureLog {
                 Some(FailureReport { count: current.count, duration: now.duration_since(current.since) })
             }
             Some(_) | None => {
-                self.current = Some(CurrentFailure { text: text.to_owned(), since: now, logged_at: now, count: 1 });
+                self.current =
+                    Some(CurrentFailure { message: message.to_owned(), since: now, logged_at: now, count: 1 });
                 Some(FailureReport { count: 1, duration: Duration::ZERO })
             }
         }

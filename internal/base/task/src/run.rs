@@ -45,8 +45,8 @@ impl LoopSpec {
 
     /// Sets the debounce and the maximum wait.
     #[must_use]
-    pub fn debounce(mut self, quiet: Duration, max_wait: Duration) -> Self {
-        self.debounce = quiet;
+    pub fn debounce(mut self, debounce: Duration, max_wait: Duration) -> Self {
+        self.debounce = debounce;
         self.max_wait = max_wait;
         self
     }
@@ -144,12 +144,12 @@ where
 }
 
 /// One run of a control loop body or of a service, with its error as a string.
-type Run<'a> = BoxFuture<'a, Result<(), String>>;
+type RunFuture<'a> = BoxFuture<'a, Result<(), String>>;
 
 /// [`LoopBody`] as a trait object, so that the surrounding code is compiled once for all control loops.
 pub(crate) trait DynLoopBody: Send {
     fn period(&self) -> Option<Duration>;
-    fn run<'a>(&'a mut self, context: &'a TaskContext) -> Run<'a>;
+    fn run<'a>(&'a mut self, context: &'a TaskContext) -> RunFuture<'a>;
 }
 
 impl<B: LoopBody> DynLoopBody for B {
@@ -157,13 +157,13 @@ impl<B: LoopBody> DynLoopBody for B {
         LoopBody::period(self)
     }
 
-    fn run<'a>(&'a mut self, context: &'a TaskContext) -> Run<'a> {
+    fn run<'a>(&'a mut self, context: &'a TaskContext) -> RunFuture<'a> {
         Box::pin(async { LoopBody::run(self, context).await.map_err(|error| error.to_string()) })
     }
 }
 
 /// Starts one run of a service.
-pub(crate) type StartService = dyn FnMut(TaskContext) -> Run<'static> + Send;
+pub(crate) type StartService = dyn FnMut(TaskContext) -> RunFuture<'static> + Send;
 
 /// Starts the future that wakes a control loop.
 pub(crate) type StartWaker = dyn FnMut(Wake) -> BoxFuture<'static, ()> + Send;
@@ -179,9 +179,9 @@ impl TickGrid {
     const INTERVAL: Duration = Duration::from_millis(500);
 
     /// Returns the last grid point within `delay` from now. A delay shorter than the grid interval is not aligned.
-    fn last_within(self, time: Duration) -> Instant {
-        let latest = Instant::now() + time;
-        if time < Self::INTERVAL {
+    fn last_within(self, delay: Duration) -> Instant {
+        let latest = Instant::now() + delay;
+        if delay < Self::INTERVAL {
             return latest;
         }
         let past_tick = latest.saturating_duration_since(self.first).as_nanos() % Self::INTERVAL.as_nanos();
@@ -215,11 +215,11 @@ pub(crate) async fn run_loop(
                 }
                 continue;
             }
-            Err(text) if shutdown.is_cancelled() => {
-                tracing::debug!(task = %spec.name, error = %text, "last pass failed during shutdown");
+            Err(message) if shutdown.is_cancelled() => {
+                tracing::debug!(task = %spec.name, error = %message, "last pass failed during shutdown");
                 return;
             }
-            Err(text) => spec.backoff.delay(record.failed(&text), jitter()),
+            Err(message) => spec.backoff.delay(record.failed(&message), jitter()),
         };
         record.set_state(TaskState::Backoff);
         // Wake-ups do not shorten the delay. Otherwise a failing loop that is woken often would spin.
@@ -235,8 +235,8 @@ pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Ar
             start(wake.clone()).await;
             Ok(())
         });
-        let Err(text) = outcome.await else { return std::future::pending().await };
-        tracing::error!(task = %record.name, error = %text, "task's change watcher failed; restarting it");
+        let Err(message) = outcome.await else { return std::future::pending().await };
+        tracing::error!(task = %record.name, error = %message, "task's change watcher failed; restarting it");
         tokio::time::sleep(Backoff::default().initial).await;
     }
 }
@@ -267,26 +267,26 @@ pub(crate) async fn run_service(
     let context = TaskContext::new(&record);
     while !shutdown.is_cancelled() {
         record.begin_run();
-        let began = Instant::now();
+        let started = Instant::now();
         let outcome = catch_failure(async { start(context.clone()).await }).await;
         if shutdown.is_cancelled() {
-            if let Err(text) = outcome {
-                tracing::debug!(task = %record.name, error = %text, "task failed during shutdown");
+            if let Err(message) = outcome {
+                tracing::debug!(task = %record.name, error = %message, "task failed during shutdown");
             }
             return;
         }
-        let text = outcome.err().unwrap_or_else(|| "exited unexpectedly".to_owned());
+        let message = outcome.err().unwrap_or_else(|| "exited unexpectedly".to_owned());
         match on_exit {
             OnExit::StopNode => {
-                record.failed(&text);
-                fatal(text);
+                record.failed(&message);
+                fatal(message);
                 return;
             }
             OnExit::Restart(backoff) => {
-                if began.elapsed() > backoff.max {
+                if started.elapsed() > backoff.max {
                     record.reset_failures();
                 }
-                let wait = backoff.delay(record.failed(&text), jitter());
+                let wait = backoff.delay(record.failed(&message), jitter());
                 record.set_state(TaskState::Backoff);
                 let _ = tokio::time::timeout(wait, shutdown.cancelled()).await;
             }

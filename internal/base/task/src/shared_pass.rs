@@ -9,21 +9,21 @@ use tokio::sync::Mutex;
 pub struct SharedPass {
     calls: AtomicU64,
     /// The call count when the last pass started, or 0 if that pass did not succeed.
-    served: Mutex<u64>,
+    served_calls: Mutex<u64>,
 }
 
 impl SharedPass {
     /// Returns when a pass that started after this call has succeeded, or when `pass` itself has failed.
     pub async fn run<E>(&self, pass: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let calls_before = self.calls.fetch_add(1, Ordering::SeqCst);
-        let mut served = self.served.lock().await;
-        if *served > calls_before {
+        let mut served_calls = self.served_calls.lock().await;
+        if *served_calls > calls_before {
             return Ok(());
         }
-        *served = 0;
+        *served_calls = 0;
         let calls = self.calls.load(Ordering::SeqCst);
         pass.await?;
-        *served = calls;
+        *served_calls = calls;
         Ok(())
     }
 }

@@ -169,16 +169,16 @@ impl TaskRecord {
     }
 
     /// Counts and logs a failure. Returns the number of consecutive failures.
-    pub(crate) fn failed(&self, text: &str) -> u32 {
+    pub(crate) fn failed(&self, message: &str) -> u32 {
         let (failures, report) = self.with(|progress| {
             progress.consecutive_errors = progress.consecutive_errors.saturating_add(1);
             progress.errors_total += 1;
-            let report = progress.log.failed(text, Instant::now());
-            progress.last_error = Some(text.to_owned());
+            let report = progress.log.failed(message, Instant::now());
+            progress.last_error = Some(message.to_owned());
             (progress.consecutive_errors, report)
         });
         if let Some(report) = report {
-            tracing::warn!(task = %self.name, error = text, times = report.count, lasting = ?report.duration, "task failed");
+            tracing::warn!(task = %self.name, error = message, times = report.count, lasting = ?report.duration, "task failed");
         }
         failures
     }
@@ -199,7 +199,7 @@ impl TaskRecord {
 
     pub(crate) fn status(&self) -> TaskStatus {
         let now = Instant::now();
-        let waiting = self.wake.as_ref().and_then(Wake::pending_since).map(|at| now.duration_since(at));
+        let pending_for = self.wake.as_ref().and_then(Wake::pending_since).map(|at| now.duration_since(at));
         self.with(|progress| TaskStatus {
             name: self.name.clone(),
             state: progress.state,
@@ -208,7 +208,7 @@ impl TaskRecord {
             last_error: progress.last_error.clone(),
             runs: progress.runs,
             since_last_run: progress.last_run.map(|at| now.duration_since(at)),
-            lag: waiting.unwrap_or(progress.last_lag),
+            lag: pending_for.unwrap_or(progress.last_lag),
         })
     }
 }

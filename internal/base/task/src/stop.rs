@@ -21,9 +21,9 @@ pub(crate) fn stages(tasks: Vec<Arc<TaskRecord>>, order: &[&str]) -> Vec<Vec<Arc
     let mut rest = tasks;
     let mut stages = Vec::new();
     for entry in order {
-        let (now, later) = rest.into_iter().partition(|task: &Arc<TaskRecord>| matches(entry, &task.name));
-        stages.push(now);
-        rest = later;
+        let (matching, unmatched) = rest.into_iter().partition(|task: &Arc<TaskRecord>| matches(entry, &task.name));
+        stages.push(matching);
+        rest = unmatched;
     }
     stages.push(rest);
     stages.retain(|stage| !stage.is_empty());
@@ -39,20 +39,20 @@ pub(crate) async fn stop(stage: &[Arc<TaskRecord>], until: Instant) -> Vec<Arc<T
     for task in stage {
         task.shutdown.cancel();
     }
-    let mut late = Vec::new();
+    let mut overdue = Vec::new();
     for task in stage {
         if timeout_at(until, task.ended.cancelled()).await.is_err() {
-            late.push(Arc::clone(task));
+            overdue.push(Arc::clone(task));
         }
     }
-    late
+    overdue
 }
 
 /// Returns the deadline of a stage. The last stage may use all the remaining time and any other stage half of it, so
 /// that later stages can still stop gracefully if one hangs.
 pub(crate) fn stage_deadline(deadline: Instant, is_last: bool) -> Instant {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if is_last { deadline } else { Instant::now() + left / 2 }
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    if is_last { deadline } else { Instant::now() + remaining / 2 }
 }
 
 /// How long to wait for aborted tasks. A task exits at its next await point, which it never reaches if it blocks its

@@ -154,7 +154,7 @@ impl Supervisor {
             return;
         }
         while tasks.set.try_join_next().is_some() {}
-        tasks.records.retain(|known| known.name != record.name || !known.ended.is_cancelled());
+        tasks.records.retain(|existing| existing.name != record.name || !existing.ended.is_cancelled());
         let guard = ExitGuard(Arc::clone(&record));
         let future = task(Arc::clone(&record));
         let abort = tasks.set.spawn(async move {
@@ -208,9 +208,9 @@ impl Supervisor {
         let mut report = StopReport::default();
         let count = stages.len();
         for (number, stage) in stages.into_iter().enumerate() {
-            let late = stop::stop(&stage, stop::stage_deadline(deadline, number + 1 == count)).await;
+            let overdue = stop::stop(&stage, stop::stage_deadline(deadline, number + 1 == count)).await;
             for task in stage {
-                if late.iter().any(|late| Arc::ptr_eq(late, &task)) {
+                if overdue.iter().any(|overdue| Arc::ptr_eq(overdue, &task)) {
                     tracing::warn!(task = %task.name, "task did not stop in time; aborting it");
                     task.abort();
                     report.aborted.push(task.name.clone());

@@ -127,7 +127,7 @@ impl MemoryCluster {
             clock: Arc::new(TokioClock::new(ahead_ms.saturating_add(1_000_000))),
             randomness: Arc::new(SeededRandomness::new(self.seed ^ node.0.wrapping_mul(0x9e37_79b9_7f4a_7c15))),
             transport: self.network.transport(node),
-            forwarded_writes: Arc::new(jaco_controlplane::ClusterWrites),
+            write_authorizer: Arc::new(jaco_controlplane::ClusterWrites),
             address: target(node).address,
             incarnation: Some(INCARNATION),
             log: Some(disk.log.clone()),

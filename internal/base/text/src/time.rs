@@ -75,7 +75,7 @@ const MAX_TIMESTAMP_MS: u64 = 253_402_300_799_999;
 
 /// Returns the current time in milliseconds since the Unix epoch. Ages are measured against it.
 pub fn now_ms() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |passed| u64::try_from(passed.as_millis()).unwrap_or(u64::MAX))
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds if they are nonzero. A time after the year 9999 is clamped to

@@ -43,8 +43,8 @@ impl Actor {
 
 impl From<&str> for Actor {
     fn from(text: &str) -> Self {
-        let part = Actor::COMPONENTS.into_iter().find(|part| part.as_str() == text);
-        part.unwrap_or_else(|| Actor::Operator(text.to_owned()))
+        let component = Actor::COMPONENTS.into_iter().find(|component| component.as_str() == text);
+        component.unwrap_or_else(|| Actor::Operator(text.to_owned()))
     }
 }
 
@@ -61,9 +61,9 @@ mod tests {
 
     #[test]
     fn actors_round_trip_and_operators_cannot_use_component_names() {
-        for part in Actor::COMPONENTS {
-            assert_eq!(Actor::from(part.as_str()), part);
-            assert!(OperatorName::new(part.as_str()).is_err(), "{part}");
+        for component in Actor::COMPONENTS {
+            assert_eq!(Actor::from(component.as_str()), component);
+            assert!(OperatorName::new(component.as_str()).is_err(), "{component}");
         }
         assert_eq!(Actor::from("alice"), Actor::Operator("alice".to_owned()));
         assert!(!Actor::from("alice").is_node() && !Actor::Local.is_node() && Actor::Runtime.is_node());

@@ -37,9 +37,9 @@ impl DeploymentLimit {
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
         }
         let mut limit = DeploymentLimit::NONE;
-        let any_label = Self::entry_for_previews("");
+        let preview_suffix = Self::entry_for_previews("");
         for entry in entries.iter().map(AsRef::as_ref) {
-            match entry.strip_suffix(&any_label) {
+            match entry.strip_suffix(&preview_suffix) {
                 Some(original) => limit.originals.insert(DeploymentName::new(original)?),
                 None => limit.names.insert(DeploymentName::new(entry)?),
             };
@@ -85,8 +85,8 @@ impl DeploymentLimit {
 
     /// Returns the entries in the form that [`Self::to`] accepts. Empty if unrestricted.
     pub fn entries(&self) -> Vec<String> {
-        let for_previews = self.originals.iter().map(|original| Self::entry_for_previews(original.as_str()));
-        self.names().map(ToString::to_string).chain(for_previews).collect()
+        let preview_entries = self.originals.iter().map(|original| Self::entry_for_previews(original.as_str()));
+        self.names().map(ToString::to_string).chain(preview_entries).collect()
     }
 
     /// Checks that `identity` may access the deployment. The error is the same whether or not the deployment exists.

@@ -54,8 +54,8 @@ pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOper
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use preview::Preview;
 pub use replica::{
-    Endpoint, FailureHistory, LastEnding, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved,
-    ReplicaRole, StateChange,
+    Endpoint, FailureHistory, LastEnding, OutgoingContainer, ReplaceOrder, ReplicaDesired, ReplicaIndex,
+    ReplicaObserved, ReplicaRole, StateChange,
 };
 pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollout, VerificationState, service_key};
 pub use rules::{Component, KindRules, Visibility};

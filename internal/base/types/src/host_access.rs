@@ -187,15 +187,15 @@ impl HostAccess {
         } = container;
         healthcheck.iter().for_each(rules::review_healthcheck);
         volumes_from.iter().for_each(|VolumesFrom { service: _, read_only: _ }| ());
-        let attachment = |NetworkAttachment {
-                              aliases: _,
-                              ipv4_address: _,
-                              ipv6_address: _,
-                              priority: _,
-                              gw_priority: _,
-                              external: _,
-                          }: &_| ();
-        networks.values().for_each(attachment);
+        let review_attachment = |NetworkAttachment {
+                                     aliases: _,
+                                     ipv4_address: _,
+                                     ipv6_address: _,
+                                     priority: _,
+                                     gw_priority: _,
+                                     external: _,
+                                 }: &_| ();
+        networks.values().for_each(review_attachment);
 
         // Annotations control the low-level runtime: devices, systemd unit properties, and output files.
         self.add_unless("annotations", annotations.keys(), |_| false);
@@ -210,8 +210,9 @@ impl HostAccess {
         self.add_unless("device_cgroup_rules", device_cgroup_rules, |_| false);
         let other_devices = device_requests.iter().filter_map(rules::non_gpu_device);
         other_devices.for_each(|device| self.add("gpus", device));
-        let is_own = |mode: &str| ["private", "shareable", "none"].contains(&mode) || mode.starts_with("service:");
-        self.add_unless("ipc", ipc, is_own);
+        let is_container_namespace =
+            |mode: &str| ["private", "shareable", "none"].contains(&mode) || mode.starts_with("service:");
+        self.add_unless("ipc", ipc, is_container_namespace);
         self.add_unless("pid", pid, |mode| mode.starts_with("service:"));
         self.add_unless("uts", uts, |_| false);
         self.add_unless("userns_mode", userns_mode, |_| false);
@@ -284,8 +285,10 @@ impl HostAccess {
                     if !(is_time_zone || is_allowed) {
                         self.add("volumes", source);
                     }
-                    if let Some(word) = propagation.as_ref().filter(|word| rules::is_shared_propagation(word)) {
-                        self.add("volumes", format!("{source} ({word})"));
+                    if let Some(mode_name) =
+                        propagation.as_ref().filter(|mode_name| rules::is_shared_propagation(mode_name))
+                    {
+                        self.add("volumes", format!("{source} ({mode_name})"));
                     }
                 }
                 // The source is a path on the client. The node mounts a directory that the daemon manages.
@@ -335,6 +338,6 @@ pub fn host_access(
         deployment.fixed_subnets_of(service).for_each(|subnet| access.add("ipam", subnet.to_string()));
         access
     };
-    let all = services.iter().map(|(name, service)| (name, access_of(service)));
-    all.filter(|(_, access)| !access.is_empty()).collect()
+    let by_service = services.iter().map(|(name, service)| (name, access_of(service)));
+    by_service.filter(|(_, access)| !access.is_empty()).collect()
 }

@@ -44,10 +44,10 @@ pub use name::{
     SandboxId, SecretName, ServiceName, VolumeName, is_email_address,
 };
 pub use naming::{
-    AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
+    AWAITS_HEALTH_DETAIL, CLOCK_SKEW_DETAIL, COMPOSE_CONFLICT_PREFIX, DATA_WAITS_DETAIL, FINAL_DETAIL,
     INTERRUPTED_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PENDING_DETAIL,
     PERMANENT_DETAIL, REPEATED_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, SNAPSHOT_RESTORED_DETAIL, TRACE_TARGET,
-    derived_volume_name, given_volume_name, label, rule, store_key, volume_name,
+    declared_volume_name, derived_volume_name, label, rule, store_key, volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;
@@ -59,5 +59,5 @@ pub use spec::*;
 pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState};
 pub use store_usage::StoreUsage;
 pub use time_text::time_text;
-pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, read_unavailable_ports, write_unavailable_ports};
+pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, format_unavailable_ports, parse_unavailable_ports};
 pub use urgency::Urgency;

@@ -21,8 +21,8 @@ pub struct InvalidName {
 }
 
 impl From<InvalidName> for crate::UserError {
-    fn from(problem: InvalidName) -> Self {
-        crate::UserError::new(crate::ErrorCode::ValidationFailed, problem.to_string())
+    fn from(error: InvalidName) -> Self {
+        crate::UserError::new(crate::ErrorCode::ValidationFailed, error.to_string())
     }
 }
 
@@ -112,8 +112,8 @@ name_type!(
 impl SandboxId {
     /// Creates an ID from five bits of each random byte.
     pub fn of(random: [u8; 20]) -> SandboxId {
-        const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-        SandboxId(random.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
+        const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+        SandboxId(random.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
     }
 }
 
@@ -225,8 +225,8 @@ name_type!(
     "it must start with a letter or digit, contain only letters, digits, `_`, `.`, `-` or `@`, have at most 63 \
      characters, and not be a reserved name (local, system, scheduler, rollout, runtime, ingress, discovery)",
     |text| {
-        let plain: String = text.chars().map(|c| if c == '@' { '-' } else { c }).collect();
-        !OperatorName::is_reserved(text) && !text.starts_with('@') && is_container_name(&plain, 63)
+        let without_at_signs: String = text.chars().map(|c| if c == '@' { '-' } else { c }).collect();
+        !OperatorName::is_reserved(text) && !text.starts_with('@') && is_container_name(&without_at_signs, 63)
     }
 );
 
@@ -249,9 +249,9 @@ pub struct Domain(String);
 impl Domain {
     /// Validates the domain, converts it to lower case, and removes a trailing dot.
     pub fn new(text: &str) -> Result<Self, InvalidName> {
-        let folded = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if is_hostname(folded.strip_prefix("*.").unwrap_or(&folded)) {
-            Ok(Domain(folded))
+        let normalized = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        if is_hostname(normalized.strip_prefix("*.").unwrap_or(&normalized)) {
+            Ok(Domain(normalized))
         } else {
             Err(InvalidName {
                 what: "domain",

@@ -33,7 +33,7 @@ pub mod label {
     pub const ANONYMOUS: &str = "jaco.anonymous";
     /// On a container: anonymous volumes that the replica's earlier containers used and this container does not mount.
     /// Each line has the Docker volume name and its former mount path.
-    pub const LEFT_VOLUMES: &str = "jaco.left-volumes";
+    pub const LEFTOVER_VOLUMES: &str = "jaco.left-volumes";
     /// On a container: its `pre_stop` hooks as JSON. They must run even when the deployment is deleted.
     pub const PRE_STOP: &str = "jaco.pre-stop";
     /// On a container: its probe as JSON, with the network in which the node runs it.
@@ -45,11 +45,11 @@ pub mod label {
     /// On a helper container: the node that created it.
     pub const HELPER: &str = "jaco.helper";
     /// On sandbox containers and networks: the cluster ID.
-    pub const SANDBOXES_OF: &str = "jaco.sandboxes-of";
+    pub const SANDBOX_CLUSTER_ID: &str = "jaco.sandboxes-of";
     /// On a container: its sandbox ID.
     pub const SANDBOX: &str = "jaco.sandbox";
     /// The random string that a sandbox's agent sends as its handshake.
-    pub const SANDBOX_GREETING: &str = "jaco.sandbox-greeting";
+    pub const SANDBOX_HANDSHAKE: &str = "jaco.sandbox-greeting";
     /// The UID of a sandbox's user.
     pub const SANDBOX_USER: &str = "jaco.sandbox-user";
     /// On a sandbox container: `true` if it has a main process, whose output is stored.
@@ -113,7 +113,7 @@ pub mod rule {
     /// Accepts traffic into the mesh.
     pub const OTHER_NODE: &str = "same network, other node";
     /// Drops traffic between different networks.
-    pub const OTHER_SCOPE: &str = "no common network";
+    pub const OTHER_NETWORK: &str = "no common network";
 }
 
 /// Returns the Docker name of a named volume: its literal name, or `jaco_<deployment>_<key>`.
@@ -123,11 +123,11 @@ pub fn volume_name(deployment: &DeploymentName, key: &VolumeName, spec: &VolumeS
 
 /// Prefixed to a volume's `name:` if Docker Compose already has a volume with that name. The original Compose volume is
 /// kept for rollback.
-pub const BESIDE_COMPOSE_PREFIX: &str = "jaco-own-";
+pub const COMPOSE_CONFLICT_PREFIX: &str = "jaco-own-";
 
 /// Returns a volume's `name:`, given its Docker name.
-pub fn given_volume_name(engine_name: &str) -> &str {
-    engine_name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(engine_name)
+pub fn declared_volume_name(engine_name: &str) -> &str {
+    engine_name.strip_prefix(COMPOSE_CONFLICT_PREFIX).unwrap_or(engine_name)
 }
 
 /// Derives a deterministic volume name from `text`, in the format that Docker uses for anonymous volumes.

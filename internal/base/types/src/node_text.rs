@@ -40,9 +40,9 @@ impl NodeText {
             NodeText::Address => text.parse::<IpAddr>().map(|_| ()).map_err(|_| InvalidNodeText::Address),
             NodeText::Endpoint => text.parse::<SocketAddr>().map(|_| ()).map_err(|_| InvalidNodeText::Endpoint),
             NodeText::Version => {
-                let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-_~".contains(&byte);
-                let fits = text.len() <= MAX_VERSION_BYTES && text.bytes().all(is_plain);
-                if fits { Ok(()) } else { Err(InvalidNodeText::Version) }
+                let is_allowed_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".+-_~".contains(&byte);
+                let is_valid = text.len() <= MAX_VERSION_BYTES && text.bytes().all(is_allowed_byte);
+                if is_valid { Ok(()) } else { Err(InvalidNodeText::Version) }
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use ipnet::Ipv4Net;
 
-use crate::ranges::is_part_of;
+use crate::ranges::is_strict_subnet;
 use crate::{AddressBlock, MeshPeer};
 
 /// How much of the pool is in use, in blocks.
@@ -23,16 +23,16 @@ impl PoolUsage {
         blocks: impl Iterator<Item = &'a AddressBlock>,
         peers: impl Iterator<Item = &'a MeshPeer>,
     ) -> Self {
-        PoolUsage::covered(
+        PoolUsage::from_ranges(
             pool,
             blocks.map(|block| block.cidr).chain(peers.flat_map(|peer| peer.host_routes.iter().copied())),
         )
     }
 
-    fn covered(pool: Ipv4Net, ranges: impl IntoIterator<Item = Ipv4Net>) -> Self {
+    fn from_ranges(pool: Ipv4Net, ranges: impl IntoIterator<Item = Ipv4Net>) -> Self {
         let blocks = |range: &Ipv4Net| AddressBlock::PREFIX.checked_sub(range.prefix_len()).map_or(0, |bits| 1 << bits);
-        let parts = ranges.into_iter().filter(|range| is_part_of(*range, pool)).collect();
-        PoolUsage { pool, used: Ipv4Net::aggregate(&parts).iter().map(blocks).sum(), total: blocks(&pool) }
+        let pool_ranges = ranges.into_iter().filter(|range| is_strict_subnet(*range, pool)).collect();
+        PoolUsage { pool, used: Ipv4Net::aggregate(&pool_ranges).iter().map(blocks).sum(), total: blocks(&pool) }
     }
 
     /// Returns a warning once usage reaches 75%. The message names the highest threshold reached: 75% or 90%.
@@ -53,10 +53,10 @@ mod tests {
     #[test]
     fn the_pool_warns_at_75_and_90_percent() {
         let pool: Ipv4Net = "10.244.0.0/16".parse().unwrap();
-        let warning = |blocks| PoolUsage::covered(pool, pool.subnets(24).unwrap().take(blocks)).warning();
+        let warning = |blocks| PoolUsage::from_ranges(pool, pool.subnets(24).unwrap().take(blocks)).warning();
         let percent = [191, 192, 230, 231, 256].map(|blocks| warning(blocks).map(|text| text[..2].parse().unwrap()));
         assert_eq!(percent, [None, Some(75), Some(75), Some(90), Some(90)]);
         let routes = ["10.244.0.0/17", "10.244.1.0/24", "10.0.0.0/8", "192.168.0.0/16"];
-        assert_eq!(PoolUsage::covered(pool, routes.map(|route| route.parse().unwrap())).used, 128);
+        assert_eq!(PoolUsage::from_ranges(pool, routes.map(|route| route.parse().unwrap())).used, 128);
     }
 }

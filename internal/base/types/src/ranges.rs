@@ -11,9 +11,9 @@ pub fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
     a.contains(&b) || b.contains(&a)
 }
 
-/// Whether `part` is a strict subnet of `whole`.
-pub fn is_part_of(part: Ipv4Net, whole: Ipv4Net) -> bool {
-    whole.contains(&part) && part.prefix_len() > whole.prefix_len()
+/// Whether `subnet` is a strict subnet of `supernet`.
+pub fn is_strict_subnet(subnet: Ipv4Net, supernet: Ipv4Net) -> bool {
+    supernet.contains(&subnet) && subnet.prefix_len() > supernet.prefix_len()
 }
 
 /// Returns the first host address in the range.

@@ -19,9 +19,9 @@ pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
 /// `validation_failed`.
 pub fn check_release_url(url: &str) -> Result<(), UserError> {
     let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
-    let is_plain =
+    let is_well_formed =
         url.len() <= MAX_URL_BYTES && url.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte));
-    if is_plain && host.is_some_and(|host| !host.is_empty() && !host.contains('@')) {
+    if is_well_formed && host.is_some_and(|host| !host.is_empty() && !host.contains('@')) {
         return Ok(());
     }
     let text =

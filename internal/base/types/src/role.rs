@@ -43,8 +43,8 @@ impl Role {
     }
 
     /// Whether this role is at least the required one.
-    pub fn allows(self, needed: Role) -> bool {
-        self >= needed
+    pub fn allows(self, required: Role) -> bool {
+        self >= required
     }
 
     /// Whether this role may create, access and remove sandboxes. A viewer can only see them.
@@ -72,8 +72,8 @@ impl Permissions {
     }
 
     /// Whether these permissions include `granted`. An identity may grant only permissions that it has itself.
-    pub fn covers(self, given: Permissions) -> bool {
-        self.role.allows(given.role) && (self.allows_privileged || !given.allows_privileged)
+    pub fn covers(self, granted: Permissions) -> bool {
+        self.role.allows(granted.role) && (self.allows_privileged || !granted.allows_privileged)
     }
 }
 

@@ -45,20 +45,20 @@ impl std::fmt::Debug for SecretText {
 /// Whether the name of a variable, option or label suggests a secret.
 pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_uppercase().replace(['.', '-'], "_");
-    let marks = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE", "APIKEY"];
-    marks.iter().any(|mark| name.contains(mark))
+    let keywords = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE", "APIKEY"];
+    keywords.iter().any(|keyword| name.contains(keyword))
         || name.split('_').any(|word| {
             // Match suffixes, to catch `requirepass` and `masterauth`.
-            let ends_with_mark = ["PASS", "AUTH"].iter().any(|mark| word.ends_with(mark));
-            ends_with_mark || matches!(word, "KEY" | "KEYS" | "PWD" | "DSN" | "SALT" | "AUTHORIZATION")
+            let ends_with_keyword = ["PASS", "AUTH"].iter().any(|keyword| word.ends_with(keyword));
+            ends_with_keyword || matches!(word, "KEY" | "KEYS" | "PWD" | "DSN" | "SALT" | "AUTHORIZATION")
         })
 }
 
 /// Replaces each secret in `text` with [`HIDDEN`]. If the text is one of several arguments, `previous_arg` is the
 /// preceding one.
-pub fn hide_secrets(text: &str, before: Option<&str>) -> String {
+pub fn hide_secrets(text: &str, previous_arg: Option<&str>) -> String {
     let is_option = |word: &str| word.starts_with('-') && word.chars().all(is_name_char) && is_secret_name(word);
-    if before.is_some_and(is_option) && !text.starts_with('-') {
+    if previous_arg.is_some_and(is_option) && !text.starts_with('-') {
         return HIDDEN.to_owned();
     }
     // The text is a single argument or variable, so everything after `=` is its value, spaces included.
@@ -68,7 +68,7 @@ pub fn hide_secrets(text: &str, before: Option<&str>) -> String {
     {
         return format!("{name}={HIDDEN}");
     }
-    hide_named(&hide_passwords(text))
+    hide_named_values(&hide_passwords(text))
 }
 
 fn is_name_char(c: char) -> bool {
@@ -77,26 +77,26 @@ fn is_name_char(c: char) -> bool {
 
 /// Redacts URL passwords: the text between `://user:` and `@`.
 fn hide_passwords(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut redacted = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(begin) = rest.find("://") {
         let (scheme, after) = rest.split_at(begin + 3);
-        shown.push_str(scheme);
+        redacted.push_str(scheme);
         let end = after.find(|c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '`')).unwrap_or(after.len());
         rest = after;
-        if let Some((from, to)) = password(scheme, &after[..end]) {
-            shown.push_str(&after[..from]);
-            shown.push_str(HIDDEN);
+        if let Some((from, to)) = password_span(scheme, &after[..end]) {
+            redacted.push_str(&after[..from]);
+            redacted.push_str(HIDDEN);
             rest = &after[to..];
         }
     }
-    shown.push_str(rest);
-    shown
+    redacted.push_str(rest);
+    redacted
 }
 
 /// Returns the start and end of the password in `url`, which is a URL without its scheme. `scheme` is the text up to
 /// and including `://`.
-fn password(scheme: &str, url: &str) -> Option<(usize, usize)> {
+fn password_span(scheme: &str, url: &str) -> Option<(usize, usize)> {
     let path = url.find(['/', '?', '#']).unwrap_or(url.len());
     // A password must not contain a slash, but some do.
     let at = url[..path].rfind('@').or_else(|| url.rfind('@'))?;
@@ -112,31 +112,31 @@ fn password(scheme: &str, url: &str) -> Option<(usize, usize)> {
 
 /// Redacts the value after each name that suggests a secret: `--password …`, `PASSWORD=…`, `X-Api-Key: …`,
 /// `"password": …`.
-fn hide_named(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+fn hide_named_values(text: &str) -> String {
+    let mut redacted = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(begin) = rest.find(is_name_char) {
         let (between, from) = rest.split_at(begin);
         let (name, after) = from.split_at(from.find(|c| !is_name_char(c)).unwrap_or(from.len()));
-        shown.push_str(between);
+        redacted.push_str(between);
         // A colon marks a field only if the name starts the text or follows a quote. Elsewhere the colon is ordinary
         // punctuation, as in an error message.
-        let begins_field = !name.starts_with('-') && (shown.is_empty() || shown.ends_with(['"', '\'']));
-        shown.push_str(name);
+        let begins_field = !name.starts_with('-') && (redacted.is_empty() || redacted.ends_with(['"', '\'']));
+        redacted.push_str(name);
         rest = after;
-        let found = if is_secret_name(name) { value(after, name.starts_with('-'), begins_field) } else { None };
-        if let Some((gap, length)) = found {
-            shown.push_str(&after[..gap]);
-            shown.push_str(HIDDEN);
-            rest = &after[gap + length..];
+        let found = if is_secret_name(name) { value_span(after, name.starts_with('-'), begins_field) } else { None };
+        if let Some((offset, length)) = found {
+            redacted.push_str(&after[..offset]);
+            redacted.push_str(HIDDEN);
+            rest = &after[offset + length..];
         }
     }
-    shown.push_str(rest);
-    shown
+    redacted.push_str(rest);
+    redacted
 }
 
 /// Returns the start and length of the value in the text `after` a name, or `None` if no value follows.
-fn value(after: &str, is_option: bool, begins_field: bool) -> Option<(usize, usize)> {
+fn value_span(after: &str, is_option: bool, begins_field: bool) -> Option<(usize, usize)> {
     let unquoted = after.strip_prefix(['"', '\'']).unwrap_or(after);
     let is_space = |text: &str| text.starts_with(char::is_whitespace);
     let (rest, is_field) = if let Some(rest) = unquoted.strip_prefix('=') {
@@ -209,9 +209,9 @@ mod tests {
 
     #[test]
     fn secrets_are_hidden_and_other_texts_are_shown() {
-        for (before, text, expected) in CASES {
-            let before = (!before.is_empty()).then_some(*before);
-            assert_eq!(hide_secrets(text, before), *expected, "{before:?} {text}");
+        for (previous_arg, text, expected) in CASES {
+            let previous_arg = (!previous_arg.is_empty()).then_some(*previous_arg);
+            assert_eq!(hide_secrets(text, previous_arg), *expected, "{previous_arg:?} {text}");
         }
     }
 

@@ -1,9 +1,9 @@
 //! Formats human-readable sizes.
 
 /// Formats a byte count in decimal units, as Docker prints image sizes.
-pub fn size_text(count: u64) -> String {
+pub fn size_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = count as f64;
+    let mut value = bytes as f64;
     let mut unit = UNITS[0];
     for next in &UNITS[1..] {
         if value < 1000.0 {
@@ -12,7 +12,7 @@ pub fn size_text(count: u64) -> String {
         value /= 1000.0;
         unit = next;
     }
-    if unit == "B" { format!("{count}B") } else { format!("{value:.1}{unit}") }
+    if unit == "B" { format!("{bytes}B") } else { format!("{value:.1}{unit}") }
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub use files::{
 pub use hash::SpecHash;
 pub use host_path::{is_data_path, is_socket_path, paths_overlap};
 pub use image::{
-    INTERNAL_REGISTRY, ImageConfig, ImageInfo, compatible_architecture, own_architecture, repository_and_tag,
+    INTERNAL_REGISTRY, ImageConfig, ImageInfo, compatible_architecture, local_architecture, repository_and_tag,
 };
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};

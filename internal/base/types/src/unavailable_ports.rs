@@ -13,20 +13,20 @@ pub const PORTS_DETAIL: &str = "ports";
 pub type UnavailablePorts = BTreeMap<(Protocol, u16), String>;
 
 /// Formats the detail. Returns `None` if there are no such ports.
-pub fn write_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
-    let write_entry = |((protocol, port), reason): (&(Protocol, u16), &String)| {
+pub fn format_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
+    let format_entry = |((protocol, port), reason): (&(Protocol, u16), &String)| {
         // `; ` separates two ports, so a reason must not contain it.
         format!("{}/{port}: {}", protocol.as_str(), reason.replace("; ", ", "))
     };
-    (!ports.is_empty()).then(|| ports.iter().map(write_entry).collect::<Vec<_>>().join("; "))
+    (!ports.is_empty()).then(|| ports.iter().map(format_entry).collect::<Vec<_>>().join("; "))
 }
 
 /// Parses the detail, skipping invalid entries.
-pub fn read_unavailable_ports(text: &str) -> UnavailablePorts {
-    text.split("; ").filter_map(read_entry).collect()
+pub fn parse_unavailable_ports(text: &str) -> UnavailablePorts {
+    text.split("; ").filter_map(parse_entry).collect()
 }
 
-fn read_entry(text: &str) -> Option<((Protocol, u16), String)> {
+fn parse_entry(text: &str) -> Option<((Protocol, u16), String)> {
     let (key, reason) = text.split_once(": ")?;
     let (protocol, port) = key.split_once('/')?;
     let protocol = [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| known.as_str() == protocol)?;
@@ -41,12 +41,12 @@ mod tests {
     fn a_written_detail_is_read_back() {
         let ports = [((Protocol::Tcp, 8080), "nginx: has it, it says"), ((Protocol::Udp, 53), "denied")];
         let ports: UnavailablePorts = ports.map(|(key, reason)| (key, reason.to_owned())).into();
-        let text = write_unavailable_ports(&ports).unwrap();
+        let text = format_unavailable_ports(&ports).unwrap();
         assert_eq!(text, "tcp/8080: nginx: has it, it says; udp/53: denied");
-        assert_eq!(read_unavailable_ports(&text), ports);
-        assert_eq!(write_unavailable_ports(&UnavailablePorts::new()), None);
+        assert_eq!(parse_unavailable_ports(&text), ports);
+        assert_eq!(format_unavailable_ports(&UnavailablePorts::new()), None);
         assert!(
-            read_unavailable_ports("").is_empty() && read_unavailable_ports("sctp/1: x; tcp/99999: y; z").is_empty()
+            parse_unavailable_ports("").is_empty() && parse_unavailable_ports("sctp/1: x; tcp/99999: y; z").is_empty()
         );
     }
 }

@@ -18,10 +18,10 @@ pub enum Urgency {
 impl Urgency {
     /// Returns the urgency for a state and its error code.
     pub fn of(state: ReplicaState, code: Option<&str>) -> Urgency {
-        let fails = code.is_some_and(|code| code != ErrorCode::DependsOnUnmet.as_str());
+        let has_error = code.is_some_and(|code| code != ErrorCode::DependsOnUnmet.as_str());
         match state {
             ReplicaState::Failed | ReplicaState::Degraded => Urgency::Failing,
-            ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating if fails => Urgency::Failing,
+            ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating if has_error => Urgency::Failing,
             ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating => Urgency::Starting,
             ReplicaState::Running | ReplicaState::Completed => Urgency::Running,
             ReplicaState::Stopped => Urgency::Stopping,

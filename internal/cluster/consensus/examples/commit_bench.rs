@@ -27,20 +27,20 @@ fn main() {
     let directory = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
     let seconds: f64 =
         arguments.next().map_or(2.0, |seconds| seconds.parse().expect("seconds per run should be a number"));
-    let length = Duration::from_secs_f64(seconds);
+    let duration = Duration::from_secs_f64(seconds);
     let writers = arguments.next().unwrap_or_else(|| "1,16,64".to_owned());
     let writers: Vec<usize> =
         writers.split(',').map(|number| number.parse().expect("writer counts should be numbers")).collect();
     let scratch = tempfile::tempdir_in(directory).expect("the directory should be writable");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
 
-    let growing = floor(&scratch.path().join("growing"), false, length);
-    let preallocated = floor(&scratch.path().join("preallocated"), true, length);
+    let growing = baseline(&scratch.path().join("growing"), false, duration);
+    let preallocated = baseline(&scratch.path().join("preallocated"), true, duration);
     let best = rate(&growing).max(rate(&preallocated));
     let mut results = Vec::new();
     for writers in writers {
         let data_dir = scratch.path().join(format!("store-{writers}"));
-        let mut result = runtime.block_on(commits(&data_dir, writers, length));
+        let mut result = runtime.block_on(commits(&data_dir, writers, duration));
         result["ratio_to_floor"] = json!(rate(&result) / best);
         results.push(result);
     }
@@ -56,19 +56,20 @@ fn rate(result: &Value) -> f64 {
     result["per_second"].as_f64().unwrap_or(0.0)
 }
 
-fn summary(mut latencies: Vec<Duration>, took: Duration) -> Value {
+fn summary(mut latencies: Vec<Duration>, elapsed: Duration) -> Value {
     latencies.sort_unstable();
-    let at =
-        |share: f64| latencies.get((latencies.len() as f64 * share) as usize).map_or(0.0, |l| l.as_secs_f64() * 1e6);
+    let latency_us = |quantile: f64| {
+        latencies.get((latencies.len() as f64 * quantile) as usize).map_or(0.0, |l| l.as_secs_f64() * 1e6)
+    };
     json!({
         "count": latencies.len(),
-        "per_second": latencies.len() as f64 / took.as_secs_f64(),
-        "p50_us": at(0.5),
-        "p99_us": at(0.99),
+        "per_second": latencies.len() as f64 / elapsed.as_secs_f64(),
+        "p50_us": latency_us(0.5),
+        "p99_us": latency_us(0.99),
     })
 }
 
-fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
+fn baseline(path: &Path, preallocated: bool, duration: Duration) -> Value {
     let bytes = vec![0x5a; BODY + 150];
     let file = File::create(path).expect("a file");
     if preallocated {
@@ -77,7 +78,7 @@ fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
     }
     let run_started = Instant::now();
     let (mut offset, mut latencies) = (0, Vec::new());
-    while run_started.elapsed() < length {
+    while run_started.elapsed() < duration {
         let started = Instant::now();
         file.write_all_at(&bytes, offset).expect("write");
         file.sync_data().expect("sync");
@@ -90,7 +91,7 @@ fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
     summary(latencies, run_started.elapsed())
 }
 
-async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
+async fn commits(data_dir: &Path, writers: usize, duration: Duration) -> Value {
     let store = ReplicatedStore::open(Options::new(data_dir, NodeId(1))).await.expect("a fresh store");
     store.initialize(meta(), Transaction::new("bench")).await.expect("a fresh cluster");
     let store = Arc::new(store);
@@ -103,7 +104,7 @@ async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
         tasks.spawn(async move {
             let mut latencies = Vec::new();
             let mut sequence = 0u64;
-            while run_started.elapsed() < length {
+            while run_started.elapsed() < duration {
                 let started = Instant::now();
                 let mut transaction = Transaction::new("bench");
                 transaction.put(record(writer, sequence % 64));
@@ -115,10 +116,10 @@ async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
         });
     }
     let latencies: Vec<Duration> = tasks.join_all().await.into_iter().flatten().collect();
-    let took = run_started.elapsed();
+    let elapsed = run_started.elapsed();
     let cpu = cpu_time() - cpu;
     let commits = latencies.len() as f64;
-    let mut result = summary(latencies, took);
+    let mut result = summary(latencies, elapsed);
     result["processor_us_per_commit"] = json!(cpu.as_secs_f64() * 1e6 / commits);
     result["writers"] = json!(writers);
     result["syncs"] = json!(store.status().log.syncs - before);

@@ -46,8 +46,8 @@ impl DataDirLock {
     /// for a running process.
     pub fn acquire(data_dir: &Path) -> Result<DataDirLock, LockError> {
         let path = data_dir.join("lock");
-        let failed = |source: io::Error| LockError::Io { path: path.clone(), source };
-        create_directory(data_dir, 0o750).map_err(failed)?;
+        let io_error = |source: io::Error| LockError::Io { path: path.clone(), source };
+        create_directory(data_dir, 0o750).map_err(io_error)?;
         let mut file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -55,17 +55,17 @@ impl DataDirLock {
             .write(true)
             .mode(0o600)
             .open(&path)
-            .map_err(failed)?;
+            .map_err(io_error)?;
         // Otherwise a command run as root could leave a lock file that the daemon cannot open, even if the command
         // failed to take the lock.
-        Owner::of(data_dir).and_then(|owner| owner.apply_to_path(&path)).map_err(failed)?;
-        let begin = Instant::now();
+        Owner::of(data_dir).and_then(|owner| owner.apply_to_path(&path)).map_err(io_error)?;
+        let started = Instant::now();
         while let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             if error != rustix::io::Errno::WOULDBLOCK {
-                return Err(failed(error.into()));
+                return Err(io_error(error.into()));
             }
             let pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u32>().ok());
-            if !pid.is_some_and(has_exited) || begin.elapsed() > CHILD_EXEC_TIMEOUT {
+            if !pid.is_some_and(has_exited) || started.elapsed() > CHILD_EXEC_TIMEOUT {
                 let holder = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 return Err(LockError::InUse { path: data_dir.to_owned(), holder });
             }
@@ -115,8 +115,8 @@ pub(crate) fn replace_file(path: &Path, write: impl FnOnce(&File) -> io::Result<
 }
 
 /// Returns the advice for a file whose format this version cannot read.
-pub(crate) fn format_advice(found: u32, read: u32) -> &'static str {
-    if found > read {
+pub(crate) fn format_advice(found: u32, supported: u32) -> &'static str {
+    if found > supported {
         return "run the jacod version that wrote it, or a newer one";
     }
     // No released version wrote an older format, so there is no migration.

@@ -64,7 +64,7 @@ pub enum OpenError {
     },
     /// The cluster's feature level is higher than this node supports.
     #[error(transparent)]
-    TooOld(#[from] TooOld),
+    UnsupportedFeatureLevel(#[from] UnsupportedFeatureLevel),
     /// Raft could not start from the data on disk.
     #[error("cannot start Raft: {reason}")]
     Raft {
@@ -76,21 +76,23 @@ pub enum OpenError {
 /// The cluster's feature level is higher than this node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster is at feature level {cluster}, but this jacod supports only up to level {own}; install a newer \
+    "the cluster is at feature level {cluster}, but this jacod supports only up to level {supported}; install a newer \
      jacod on this node (nothing was changed)"
 )]
-pub struct TooOld {
+pub struct UnsupportedFeatureLevel {
     /// The cluster's feature level.
     pub cluster: u32,
     /// The highest feature level that this node supports.
-    pub own: u32,
+    pub supported: u32,
 }
 
-impl TooOld {
+impl UnsupportedFeatureLevel {
     /// Checks that this node supports the cluster's feature level in `view`.
-    pub(crate) fn check(view: &View, own: u32) -> Result<(), TooOld> {
+    pub(crate) fn check(view: &View, supported: u32) -> Result<(), UnsupportedFeatureLevel> {
         match view.cluster() {
-            Some(cluster) if cluster.feature_level > own => Err(TooOld { cluster: cluster.feature_level, own }),
+            Some(cluster) if cluster.feature_level > supported => {
+                Err(UnsupportedFeatureLevel { cluster: cluster.feature_level, supported })
+            }
             Some(_) | None => Ok(()),
         }
     }

@@ -34,15 +34,15 @@ mod time;
 mod transport;
 
 pub use data_dir::{DataDirLock, LockError};
-pub use error::{Fatal, InitializeError, OpenError, TooOld};
+pub use error::{Fatal, InitializeError, OpenError, UnsupportedFeatureLevel};
 pub use log::{
     Completion, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage, LogWrite,
     Member, Membership, MemoryLog, Payload, ReserveOutcome, Vote, VoterSet, WriteKind,
 };
 pub use offline::{OfflineState, WriteStateError, has_reverted_data, read_state, write_state};
 pub use options::{
-    FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,
-    SystemRandomness, Timing,
+    FEATURE_LEVEL, Limits, NoObserver, Observer, Options, Randomness, RejectForwardedWrites, SystemRandomness, Timing,
+    WriteAuthorizer,
 };
 pub use owner::OwnerError;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};

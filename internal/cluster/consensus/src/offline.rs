@@ -14,7 +14,7 @@ use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
     VoterSet,
 };
-use crate::owner::{Incarnation, OwnerError, open_owner};
+use crate::owner::{Incarnation, OwnerError, open_identity_file};
 use crate::self_check::{SequenceFile, rules};
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
@@ -44,7 +44,7 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
     if !exists(&directory.join("identity"))? {
         return Ok(None);
     }
-    let incarnation = open_owner(&directory, node, Incarnation::Fresh(0))?;
+    let incarnation = open_identity_file(&directory, node, Incarnation::Fresh(0))?;
     let snapshots = SnapshotStore::new(SnapshotStore::directory(directory.join("snapshots"))?, incarnation);
     let log = FileLog::open(FileLogOptions::new(directory.join("log"), incarnation))?;
     let purged = log.state().purged.map(|purged| purged.index);
@@ -66,22 +66,22 @@ pub fn has_reverted_data(data_dir: &Path, node: NodeId, view: &View) -> Result<b
 
 fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result<(), OpenError> {
     let state = log.state();
-    let held = machine.view().index();
-    if let Some(purged) = state.purged.filter(|purged| held < purged.index) {
+    let snapshot_index = machine.view().index();
+    if let Some(purged) = state.purged.filter(|purged| snapshot_index < purged.index) {
         let path = directory.join("snapshots");
-        return Err(OpenError::SnapshotMissing { path, snapshot: held, purged: purged.index });
+        return Err(OpenError::SnapshotMissing { path, snapshot: snapshot_index, purged: purged.index });
     }
     // Without a snapshot, the log starts at entry 0. `snapshot_index` is then 0, as it is for a snapshot of entry 0, so
     // the term distinguishes the two cases.
-    let mut next = if machine.view().term() == 0 && held == 0 { 0 } else { held + 1 };
+    let mut next = if machine.view().term() == 0 && snapshot_index == 0 { 0 } else { snapshot_index + 1 };
     let end = state.last.map_or(0, |last| last.index + 1);
     while next < end {
-        let unreadable = |source| OpenError::Directory { path: directory.join("log"), source };
-        let entries = log.read(next..end, READ_BYTES).map_err(unreadable)?;
-        let Some(last) = entries.last() else { return Err(unreadable(io::Error::other("the Raft log has a gap"))) };
+        let read_error = |source| OpenError::Directory { path: directory.join("log"), source };
+        let entries = log.read(next..end, READ_BYTES).map_err(read_error)?;
+        let Some(last) = entries.last() else { return Err(read_error(io::Error::other("the Raft log has a gap"))) };
         next = last.id.index + 1;
         for entry in entries {
-            apply(machine, entry).map_err(unreadable)?;
+            apply(machine, entry).map_err(read_error)?;
         }
     }
     Ok(())
@@ -134,7 +134,7 @@ pub fn write_state(
     let view = machine.view();
     let incarnation = view.incarnation();
     jaco_fs::create_directory(&directory, 0o700)?;
-    open_owner(&directory, node, Incarnation::Required(incarnation))?;
+    open_identity_file(&directory, node, Incarnation::Required(incarnation))?;
     let last = LogId { term: view.term(), index: view.index() };
     let meta = SnapshotMeta {
         last: Some(last),

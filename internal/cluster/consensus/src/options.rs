@@ -33,7 +33,7 @@ impl Randomness for SystemRandomness {
 
 /// Authorizes the writes that other nodes forward to this leader. The sending node has checked them too, but its view
 /// may be stale, and the node may be faulty or compromised.
-pub trait ForwardedWrites: Send + Sync + 'static {
+pub trait WriteAuthorizer: Send + Sync + 'static {
     /// Returns whether a command's actor is a node rather than a person. Only that node itself may send the command.
     fn actor_is_node(&self, command: &Command) -> bool;
 
@@ -46,9 +46,9 @@ pub trait ForwardedWrites: Send + Sync + 'static {
 
 /// Rejects every write from another node. Intended for a store without peers.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct NoForwardedWrites;
+pub struct RejectForwardedWrites;
 
-impl ForwardedWrites for NoForwardedWrites {
+impl WriteAuthorizer for RejectForwardedWrites {
     fn actor_is_node(&self, _command: &Command) -> bool {
         false
     }
@@ -61,7 +61,7 @@ impl ForwardedWrites for NoForwardedWrites {
 /// Receives the events that metrics count.
 pub trait Observer: Send + Sync + 'static {
     /// Called when a transaction has been committed and applied, with the time since it was proposed.
-    fn committed(&self, _took: Duration) {}
+    fn committed(&self, _latency: Duration) {}
 }
 
 /// Ignores all events.
@@ -170,7 +170,7 @@ pub struct Options {
     /// Sends requests to other nodes.
     pub transport: Arc<dyn Transport>,
     /// Authorizes the writes that other nodes forward.
-    pub forwarded_writes: Arc<dyn ForwardedWrites>,
+    pub write_authorizer: Arc<dyn WriteAuthorizer>,
     /// The `host:port` address at which other nodes reach this node's Raft endpoint. It is stored in the Raft
     /// membership of a cluster that is initialized here, and sent in vote requests.
     pub address: String,
@@ -205,7 +205,7 @@ impl Options {
             randomness: Arc::new(SystemRandomness),
             observer: Arc::new(NoObserver),
             transport: Arc::new(NoPeers),
-            forwarded_writes: Arc::new(NoForwardedWrites),
+            write_authorizer: Arc::new(RejectForwardedWrites),
             address: String::new(),
             incarnation: None,
             feature_level: FEATURE_LEVEL,

@@ -17,7 +17,7 @@ const FORMAT_VERSION: u32 = 1;
 
 /// The stored identity.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-struct StoredOwner {
+struct StoredIdentity {
     #[prost(uint64, tag = "1")]
     node_id: u64,
     #[prost(uint64, tag = "2")]
@@ -77,7 +77,11 @@ pub(crate) enum Incarnation {
 }
 
 /// Reads a directory's identity file, or creates it. Returns the incarnation ID.
-pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarnation) -> Result<u64, OwnerError> {
+pub(crate) fn open_identity_file(
+    directory: &Path,
+    node_id: NodeId,
+    incarnation: Incarnation,
+) -> Result<u64, OwnerError> {
     let path = directory.join("identity");
     match fs::read(&path) {
         Ok(bytes) => {
@@ -94,7 +98,7 @@ pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarna
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let (Incarnation::Required(incarnation) | Incarnation::Fresh(incarnation)) = incarnation;
-            let identity = StoredOwner { node_id: node_id.0, incarnation };
+            let identity = StoredIdentity { node_id: node_id.0, incarnation };
             replace_file(&path, |mut file| file.write_all(&encode(&identity)))
                 .map_err(|source| OwnerError::Io { path, source })?;
             Ok(incarnation)
@@ -103,7 +107,7 @@ pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarna
     }
 }
 
-fn encode(identity: &StoredOwner) -> Vec<u8> {
+fn encode(identity: &StoredIdentity) -> Vec<u8> {
     let body = identity.encode_to_vec();
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -112,11 +116,11 @@ fn encode(identity: &StoredOwner) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<StoredOwner> {
+fn decode(bytes: &[u8]) -> Option<StoredIdentity> {
     let number = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let body = bytes.get(16..)?;
     let is_valid = bytes.starts_with(MAGIC) && number(8)? == FORMAT_VERSION && number(12)? == crc32fast::hash(body);
-    is_valid.then(|| StoredOwner::decode(body).ok()).flatten()
+    is_valid.then(|| StoredIdentity::decode(body).ok()).flatten()
 }
 
 #[cfg(test)]

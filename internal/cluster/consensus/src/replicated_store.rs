@@ -36,9 +36,9 @@ pub use membership::MembershipError;
 pub use predecessor::Predecessor;
 pub use status::{MemberStatus, Status};
 
-use crate::error::{Fatal, InitializeError, OpenError, TooOld};
+use crate::error::{Fatal, InitializeError, OpenError, UnsupportedFeatureLevel};
 use crate::log::LogStorage;
-use crate::options::{ForwardedWrites, Limits, Observer, Options, Timing};
+use crate::options::{Limits, Observer, Options, Timing, WriteAuthorizer};
 use crate::raft::{Machine, MachineShared, PeerNetwork, RaftNode, Types};
 use crate::runtime::{Runtime, TokioRuntime, blocking};
 use crate::self_check::{Gate, SelfCheck, SelfCheckFinding};
@@ -82,7 +82,7 @@ struct Inner<R: Runtime> {
     address: String,
     feature_level: u32,
     /// Held while a snapshot chunk from another node is being stored, or the snapshot is being installed.
-    installing: tokio::sync::Mutex<()>,
+    install_lock: tokio::sync::Mutex<()>,
     /// Notified when a snapshot chunk has been stored.
     chunk_stored: tokio::sync::Notify,
     log: Arc<dyn LogStorage>,
@@ -97,7 +97,7 @@ struct Inner<R: Runtime> {
     leader_missed: tokio::sync::Notify,
     last_read: timer::LastRead,
     quorum_contact: quorum_contact::QuorumContact,
-    forwarded_writes: Arc<dyn ForwardedWrites>,
+    forwarded_writes: Arc<dyn WriteAuthorizer>,
     limits: Limits,
     timing: Timing,
     observer: Arc<dyn Observer>,
@@ -294,9 +294,9 @@ impl<R: Runtime> Inner<R> {
     fn fail(&self, reason: impl Into<String>) {
         let fatal = Fatal { reason: reason.into() };
         tracing::error!(reason = fatal.reason, "this node's state store failed");
-        self.fatal.send_if_modified(|known| {
-            let first = known.is_none();
-            known.get_or_insert(fatal);
+        self.fatal.send_if_modified(|current| {
+            let first = current.is_none();
+            current.get_or_insert(fatal);
             first
         });
         self.machine.hub.stop();

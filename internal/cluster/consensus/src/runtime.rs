@@ -83,19 +83,19 @@ impl rand::TryRng for TaskRandomness {
 
 /// The generator state outside of a node's tasks, with the same sequence on every thread. Raft uses random numbers only
 /// within its tasks.
-struct Fixed(RefCell<u64>);
+struct FallbackState(RefCell<u64>);
 
 thread_local! {
-    static FIXED: Fixed = const { Fixed(RefCell::new(0)) };
+    static FALLBACK_STATE: FallbackState = const { FallbackState(RefCell::new(0)) };
 }
 
-struct FixedSource;
+struct FallbackRandomness;
 
-impl Randomness for FixedSource {
+impl Randomness for FallbackRandomness {
     fn next_u64(&self) -> u64 {
         // SplitMix64 (Steele, Lea, Flood 2014).
-        FIXED.with(|fixed| {
-            let mut state = fixed.0.borrow_mut();
+        FALLBACK_STATE.with(|fallback| {
+            let mut state = fallback.0.borrow_mut();
             *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -149,7 +149,7 @@ impl AsyncRuntime for SeededRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        TaskRandomness(SOURCE.try_with(Arc::clone).unwrap_or_else(|_outside| Arc::new(FixedSource)))
+        TaskRandomness(SOURCE.try_with(Arc::clone).unwrap_or_else(|_outside| Arc::new(FallbackRandomness)))
     }
 
     fn new(threads: usize) -> Self {

@@ -74,9 +74,9 @@ impl SelfCheck {
 
     /// Returns whether this result requires the node to stop its workloads, which it started when the result was
     /// `initial`.
-    pub fn must_stop_workloads(&self, first: &SelfCheck) -> bool {
+    pub fn must_stop_workloads(&self, initial: &SelfCheck) -> bool {
         // A restored node may have caught up before the caller sees the result.
-        let was_restored_since = *self == SelfCheck::CaughtUp && self != first;
+        let was_restored_since = *self == SelfCheck::CaughtUp && self != initial;
         !self.may_run_workloads() || was_restored_since
     }
 
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn workloads_stop_even_if_the_node_caught_up_unnoticed() {
-        let after = |first: &SelfCheck| outcomes().map(|check| check.must_stop_workloads(first));
+        let after = |initial: &SelfCheck| outcomes().map(|check| check.must_stop_workloads(initial));
         assert_eq!(after(&SelfCheck::Passed), [true, true, false, true, true, true]);
         assert_eq!(after(&SelfCheck::CaughtUp), [true, true, false, true, false, true]);
     }

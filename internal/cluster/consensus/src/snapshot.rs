@@ -163,7 +163,7 @@ pub(crate) struct SnapshotStore {
     storage: Arc<dyn SnapshotStorage>,
     incarnation: u64,
     /// Held while a chunk from another node is stored.
-    receiving: Mutex<()>,
+    receive_lock: Mutex<()>,
     /// A received snapshot that has been read and is waiting for Raft to install it. The cache avoids a second read.
     verified: Mutex<Option<(StateMachine, StoredSnapshot)>>,
 }
@@ -179,7 +179,7 @@ impl SnapshotStore {
 
     /// Creates a snapshot store on top of a storage.
     pub(crate) fn new(storage: Arc<dyn SnapshotStorage>, incarnation: u64) -> Self {
-        SnapshotStore { storage, incarnation, receiving: Mutex::new(()), verified: Mutex::default() }
+        SnapshotStore { storage, incarnation, receive_lock: Mutex::new(()), verified: Mutex::default() }
     }
 
     /// Returns whether calls to the storage block.
@@ -214,7 +214,7 @@ impl SnapshotStore {
 
     /// Writes a snapshot, and removes all but the newest two. Leaves no file behind if it fails.
     pub(crate) fn write(&self, view: &View, meta: &SnapshotMeta) -> io::Result<StoredSnapshot> {
-        let name = name_of(meta);
+        let name = file_name(meta);
         self.storage.write(&name, &mut |file| {
             let mut writer = BufWriter::with_capacity(1 << 17, file);
             writer.write_all(&envelope(self.incarnation, meta))?;
@@ -228,7 +228,7 @@ impl SnapshotStore {
     /// Installs a snapshot that was received or is in another storage. It is renamed to its final name only after it
     /// has been read successfully.
     pub(crate) fn install(&self, snapshot: &StoredSnapshot) -> io::Result<(StateMachine, StoredSnapshot)> {
-        let name = name_of(&snapshot.meta);
+        let name = file_name(&snapshot.meta);
         let mut from = snapshot.name.clone();
         if !Arc::ptr_eq(&self.storage, &snapshot.storage) {
             from = format!("{name}.{PART_EXTENSION}");
@@ -238,7 +238,7 @@ impl SnapshotStore {
             // The same snapshot was passed in twice, and is already installed.
             from.clone_from(&name);
         }
-        let verified = self.verified().take().filter(|(_, known)| known.name == from);
+        let verified = self.verified().take().filter(|(_, cached)| cached.name == from);
         let (machine, stored) = verified.map_or_else(|| self.read(&from).map_err(io::Error::other), Ok)?;
         if from != name {
             self.storage.rename(&from, &name)?;
@@ -279,7 +279,7 @@ impl SnapshotStore {
 }
 
 /// Returns the file name of a snapshot. Names sort by index, then term.
-fn name_of(meta: &SnapshotMeta) -> String {
+fn file_name(meta: &SnapshotMeta) -> String {
     let (index, term) = meta.position();
     format!("{index:016x}-{term:016x}.{EXTENSION}")
 }

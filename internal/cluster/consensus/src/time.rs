@@ -67,37 +67,37 @@ impl ClusterTime {
     }
 
     /// Returns this node's wall clock time, in milliseconds since the Unix epoch.
-    pub(crate) fn own(&self) -> u64 {
+    pub(crate) fn local_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
-    /// Returns the timestamp for an entry proposed now, in milliseconds since the Unix epoch. `applied` is the
-    /// timestamp of the last applied entry, and `other_clocks` holds the clocks of the other voters.
-    pub(crate) fn stamp(&self, term: u64, applied: u64, other_clocks: &[Option<u64>]) -> u64 {
+    /// Returns the timestamp for an entry proposed now, in milliseconds since the Unix epoch. `applied_ms` is the
+    /// timestamp of the last applied entry, and `peer_clocks` holds the clocks of the other voters.
+    pub(crate) fn stamp(&self, term: u64, applied_ms: u64, peer_clocks: &[Option<u64>]) -> u64 {
         let wall = self.clock.now_ms();
         let monotonic = self.clock.monotonic();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let anchor = match state.anchor {
             Some(anchor) if anchor.term == term => anchor,
-            Some(_) | None => *state.anchor.insert(Anchor { term, stamp: wall.max(applied), at: monotonic }),
+            Some(_) | None => *state.anchor.insert(Anchor { term, stamp: wall.max(applied_ms), at: monotonic }),
         };
-        let now = quorum_time(wall, other_clocks)
+        let now = quorum_time(wall, peer_clocks)
             .unwrap_or_else(|| wall.min(anchor.stamp.saturating_add(millis(monotonic.saturating_sub(anchor.at)))));
-        state.last = now.max(applied).max(state.last);
+        state.last = now.max(applied_ms).max(state.last);
         state.last
     }
 }
 
 /// Returns the latest time that the clocks of a quorum have reached. Returns `None` for a single voter, and while too
 /// few clocks are known.
-fn quorum_time(own: u64, other_clocks: &[Option<u64>]) -> Option<u64> {
-    if other_clocks.is_empty() {
+fn quorum_time(local_ms: u64, peer_clocks: &[Option<u64>]) -> Option<u64> {
+    if peer_clocks.is_empty() {
         return None;
     }
-    let mut clocks: Vec<u64> = other_clocks.iter().flatten().copied().chain([own]).collect();
+    let mut clocks: Vec<u64> = peer_clocks.iter().flatten().copied().chain([local_ms]).collect();
     clocks.sort_unstable_by(|a, b| b.cmp(a));
     // The clocks are sorted in descending order, so a quorum has reached the time at this index.
-    clocks.get(other_clocks.len().div_ceil(2)).copied()
+    clocks.get(peer_clocks.len().div_ceil(2)).copied()
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ pub trait Transport: Send + Sync + 'static {
         &self,
         target: RaftTarget,
         request: PeerRequest,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>>;
 
     /// Sends a stream of requests and returns the responses in order. The stream ends with the requests, on the first
@@ -100,7 +100,7 @@ impl Transport for NoPeers {
         &self,
         _target: RaftTarget,
         _request: PeerRequest,
-        _deadline: Duration,
+        _timeout: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
         Box::pin(std::future::ready(Err(no_peers_error())))
     }

@@ -16,7 +16,7 @@ mod write;
 use serde::{Deserialize, Serialize};
 
 pub use project_files::{BlobChunk, blobs_to_back_up};
-pub use read::{Backup, ReadBackupError, Reader, read_backup};
+pub use read::{Backup, ReadBackupError, ReaderVersion, read_backup};
 pub use write::{BackupOrigin, BackupSummary, write_backup};
 
 /// The archive layout version that this code writes, and the newest that it reads.
@@ -50,14 +50,16 @@ pub struct BackupMeta {
 
 /// Returns the digests and names of the images that a restored cluster needs and that exist in no registry.
 pub fn images_to_back_up(view: &jaco_state::View) -> Vec<(String, String)> {
-    // A rollout that fails after the restore rolls back to the last stable revision.
+    // Include the last stable revision, because a rollout that fails after the restore rolls back to it.
     let specs = view.list::<jaco_types::Deployment>().flat_map(|deployment| {
         let revisions = [Some(deployment.active_revision), deployment.outcomes.baseline];
         revisions.into_iter().filter_map(|revision| view.spec(&deployment.name, revision?))
     });
     let services = specs.flat_map(|spec| spec.services.values());
-    let own = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
-    own.filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone()))).collect()
+    let cluster_only = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
+    cluster_only
+        .filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone())))
+        .collect()
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::error::{ClusterError, InternalError, Step};
 use crate::signing::{sign_node, sign_operator};
 
 /// Name of the first operator.
-const BOOTSTRAP: &str = "bootstrap";
+const BOOTSTRAP_OPERATOR: &str = "bootstrap";
 /// Join timeout. It allows for a leader election in the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -34,9 +34,9 @@ pub struct JoiningMachine {
     pub store: ReplicatedStore,
     /// Where keys and certificates are stored.
     pub data_dir: PathBuf,
-    /// The machine's node record, without keys. The join time is filled in here.
+    /// The machine's node record, without keys. The join time is set during init or join.
     pub node: Node,
-    /// Settings for a new cluster. Its IDs and timestamps are filled in here.
+    /// Settings for a new cluster. Its IDs and timestamps are set during init.
     pub cluster: ClusterMeta,
     /// ACME settings for a new cluster.
     pub acme: jaco_types::AcmeSettings,
@@ -64,26 +64,26 @@ struct JoinedCluster {
 /// A cluster's first transaction, and the response to return once it is committed.
 struct Prepared {
     meta: ClusterMeta,
-    first: Transaction,
+    transaction: Transaction,
     response: v1::InitResponse,
 }
 
 impl JoiningMachine {
-    /// Initializes a cluster with this machine as its first node. The daemon must be rebuilt afterward.
+    /// Initializes a cluster with this machine as its first node. The daemon must recreate its components afterward.
     ///
     /// # Errors
     /// `cluster_already_initialized`; `validation_failed` for an invalid request; `internal` for disk errors.
     pub async fn init_cluster(&self, request: v1::InitRequest, actor: &str) -> Result<v1::InitResponse, UserError> {
-        let (this, by) = (self.clone(), actor.to_owned());
+        let (this, owned_actor) = (self.clone(), actor.to_owned());
         // Writes and syncs files.
-        let prepared = tokio::task::spawn_blocking(move || this.prepare(&request, &by)).await;
+        let prepared = tokio::task::spawn_blocking(move || this.prepare(&request, &owned_actor)).await;
         let prepared = prepared.map_err(|error| Step::Init.failed(error))??;
-        let committed = self.store.initialize(prepared.meta, prepared.first).await;
+        let committed = self.store.initialize(prepared.meta, prepared.transaction).await;
         committed.map_err(|error: InitializeError| error.user_error())?;
         Ok(prepared.response)
     }
 
-    /// Joins the cluster that issued the token. The daemon must be rebuilt afterward.
+    /// Joins the cluster that issued the token. The daemon must recreate its components afterward.
     ///
     /// # Errors
     /// Any error that the cluster returns; `cluster_already_initialized` if the machine is already a node; `internal`
@@ -98,7 +98,7 @@ impl JoiningMachine {
         let (response, authority) = jaco_client::join(&peer, &token, join, Deadline::after(JOIN_TIMEOUT)).await?;
         let cluster_id = response.cluster_id.clone();
         let this = self.clone();
-        let accepted = tokio::task::spawn_blocking(move || this.accept(response, &authority)).await;
+        let accepted = tokio::task::spawn_blocking(move || this.store_join_response(response, &authority)).await;
         accepted.map_err(|error| Step::Join.failed(error))??;
         Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string(), address_note: String::new() })
     }
@@ -111,31 +111,32 @@ impl JoiningMachine {
             request.recovery_public_key.parse().map_err(|error| invalid("recovery_public_key", error))?;
         let now_ms = self.clock.now_ms();
         let directory = self.directory()?;
-        let seal_key = directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
+        let encryption_key = directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
         let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
         let meta = self.cluster_record(&request.name, now_ms);
         let authority = Authority::generate(&meta.cluster_id, now_ms).map_err(|error| Step::CreateCa.failed(error))?;
         let node = Node {
             public_keys: vec![key.public_key().to_string()],
-            seal_key: seal_key.public().to_string(),
-            ..self.own_record(now_ms)
+            seal_key: encryption_key.public().to_string(),
+            ..self.local_node_record(now_ms)
         };
         let csr = CertificateRequest::new(&key, &RequestNames::default())
             .map_err(|error| Step::CertificateRequest.failed(error))?;
         let certificate = sign_node(&authority, &csr, &node, meta.incarnation, (now_ms, self.certificate_validity))?;
-        let (data_key, authority_key) = first_data_key(&meta, &authority, node.id, &seal_key.public(), &recovery)?;
+        let (data_key, authority_key) =
+            first_data_key(&meta, &authority, node.id, &encryption_key.public(), &recovery)?;
         let (operator, operator_certificate) = first_operator(request, &authority, now_ms)?;
-        let mut first = intent::init(&self.store.view(), meta.clone(), node, actor)?;
-        let founding = InitialCredentials {
+        let mut transaction = intent::init(&self.store.view(), meta.clone(), node, actor)?;
+        let credentials = InitialCredentials {
             ca_certificate: authority.certificate().to_pem(),
             ca_key: authority_key,
             data_key,
             recovery: RecoveryRecipient { public_key: recovery.to_string() },
             operator,
         };
-        intent::add_initial_credentials(&mut first, founding, now_ms);
+        intent::add_initial_credentials(&mut transaction, credentials, now_ms);
         if meta.has_https() {
-            first.put(self.acme.clone());
+            transaction.put(self.acme.clone());
         }
         let cluster = JoinedCluster {
             cluster_id: meta.cluster_id.clone(),
@@ -153,36 +154,36 @@ impl JoiningMachine {
             grpc_address: self.node.grpc_address.clone(),
             address_note: String::new(),
         };
-        Ok(Prepared { meta, first, response })
+        Ok(Prepared { meta, transaction, response })
     }
 
     /// Builds the join request. The token's secret is added only after the peer has been verified.
     fn join_request(&self) -> Result<v1::JoinRequest, UserError> {
         self.check_not_in_cluster()?;
         let directory = self.directory()?;
-        let seal_key = directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
+        let encryption_key = directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
         let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
         let csr = CertificateRequest::new(&key, &RequestNames::default())
             .map_err(|error| Step::CertificateRequest.failed(error))?;
-        let own = self.own_record(self.clock.now_ms());
+        let local_node = self.local_node_record(self.clock.now_ms());
         Ok(v1::JoinRequest {
             secret: String::new(),
             certificate_request: csr.der().to_vec(),
-            hostname: own.hostname.to_string(),
-            node_id: own.id.0,
-            address: own.address,
-            grpc_address: own.grpc_address,
-            cluster_address: own.cluster_address,
-            version: own.version,
+            hostname: local_node.hostname.to_string(),
+            node_id: local_node.id.0,
+            address: local_node.address,
+            grpc_address: local_node.grpc_address,
+            cluster_address: local_node.cluster_address,
+            version: local_node.version,
             feature_level: self.cluster.feature_level,
-            seal_key: seal_key.public().to_string(),
-            public_names: own.public_names.into_iter().map(String::from).collect(),
+            seal_key: encryption_key.public().to_string(),
+            public_names: local_node.public_names.into_iter().map(String::from).collect(),
             host_routes: self.host_routes.iter().map(ToString::to_string).collect(),
         })
     }
 
     /// Stores the certificate and the node list from the join response.
-    fn accept(&self, response: v1::JoinResponse, authority: &Certificate) -> Result<(), UserError> {
+    fn store_join_response(&self, response: v1::JoinResponse, authority: &Certificate) -> Result<(), UserError> {
         let certificate =
             Certificate::from_pem(&response.certificate).map_err(|error| Step::JoinResponse.failed(error))?;
         let nodes = response.nodes.into_iter().map(|node| JoinedNode {
@@ -223,9 +224,9 @@ impl JoiningMachine {
     }
 
     fn check_not_in_cluster(&self) -> Result<(), UserError> {
-        let joined = self.directory()?.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
-        let waiting = joined.is_some_and(|record| !record.peers.is_empty());
-        if waiting || self.store.phase() == Phase::InCluster {
+        let join_record = self.directory()?.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
+        let has_joined = join_record.is_some_and(|record| !record.peers.is_empty());
+        if has_joined || self.store.phase() == Phase::InCluster {
             return Err(ClusterError::AlreadyInCluster.into());
         }
         Ok(())
@@ -246,7 +247,7 @@ impl JoiningMachine {
         }
     }
 
-    fn own_record(&self, now_ms: u64) -> Node {
+    fn local_node_record(&self, now_ms: u64) -> Node {
         Node { id: self.store.node_id(), joined_at_ms: now_ms, ..self.node.clone() }
     }
 }
@@ -261,7 +262,7 @@ fn first_operator(
         return Ok((None, String::new()));
     }
     let hash: TokenHash = request.operator_token_hash.parse().map_err(|error| invalid("operator_token_hash", error))?;
-    let identity = OperatorName::new(BOOTSTRAP).map_err(|error| Step::FirstOperator.failed(error))?;
+    let identity = OperatorName::new(BOOTSTRAP_OPERATOR).map_err(|error| Step::FirstOperator.failed(error))?;
     let mut operator = NewToken {
         identity,
         hash: hash.to_string(),

@@ -25,7 +25,7 @@ use crate::sessions::{NodeReport, SessionTable, is_responsive};
 /// Key of the singleton CA record.
 const KEY: &str = "authority";
 
-fn failed(reason: impl std::fmt::Display) -> InternalError {
+fn rotation_error(reason: impl std::fmt::Display) -> InternalError {
     Step::RotateCa.failed(reason)
 }
 
@@ -86,7 +86,7 @@ fn sign_with_new(view: &View, record: &Authority, next: &NextAuthority, reports:
     if !reports.iter().all(|trusted| trusted.contains(&new)) {
         return None;
     }
-    let mut transaction = change(view, Actor::System);
+    let mut transaction = guarded_transaction(view, Actor::System);
     // Unused join tokens pin the old CA's fingerprint, so a node joining with one would reject the new CA.
     for token in view.list::<JoinToken>().filter(|token| token.used_by.is_none()) {
         transaction.delete::<JoinToken>(token.hash.clone());
@@ -110,20 +110,20 @@ fn drop_old_ca(view: &View, record: &Authority, reports: &[&[String]]) -> Option
     if !reports.iter().all(|trusted| trusted.first() == Some(&new)) {
         return None;
     }
-    let mut transaction = change(view, Actor::System);
+    let mut transaction = guarded_transaction(view, Actor::System);
     transaction.put(Authority::only(record.certificate.clone(), record.key.clone()));
     Some(transaction)
 }
 
 /// Lets the current rotation continue without absent nodes.
 fn skip_absent_nodes(view: &View, record: &Authority, actor: impl Into<Actor>) -> Transaction {
-    let mut transaction = change(view, actor);
+    let mut transaction = guarded_transaction(view, actor);
     transaction.put(Authority { drop_old: true, ..record.clone() });
     transaction
 }
 
 /// Starts a transaction that fails if the CA record has changed since this view.
-fn change(view: &View, actor: impl Into<Actor>) -> Transaction {
+fn guarded_transaction(view: &View, actor: impl Into<Actor>) -> Transaction {
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<Authority>(KEY, view.version::<Authority>(KEY));
     transaction
@@ -137,22 +137,22 @@ impl Enrollment {
     /// Starts a CA rotation and returns the new PEM certificate. The leader's control loop does the rest. A call during
     /// a rotation, or a retried request, does not create another CA.
     ///
-    /// With `without_absent`, the rotation does not wait for absent nodes, which must then be removed and rejoined.
+    /// With `skip_absent`, the rotation does not wait for absent nodes, which must then be removed and rejoined.
     ///
     /// # Errors
     /// `version_incompatible` while a node runs a version that cannot trust two CAs, and write errors.
     pub async fn rotate_ca(
         &self,
-        without_absent: bool,
+        skip_absent: bool,
         actor: &str,
         request_id: Option<RequestId>,
     ) -> Result<String, UserError> {
         let plan = |view: &View| {
-            let known = record(view)?;
-            if !known.is_rotating() {
-                return self.trust_both(view, known, without_absent, actor).map(Some);
+            let current = record(view)?;
+            if !current.is_rotating() {
+                return self.trust_both(view, current, skip_absent, actor).map(Some);
             }
-            Ok((without_absent && !known.drop_old).then(|| skip_absent_nodes(view, known, actor)))
+            Ok((skip_absent && !current.drop_old).then(|| skip_absent_nodes(view, current, actor)))
         };
         self.commit(request_id, plan).await?;
         let view = self.store.view();
@@ -165,7 +165,7 @@ impl Enrollment {
         &self,
         view: &View,
         current: &Authority,
-        without_absent: bool,
+        skip_absent: bool,
         actor: &str,
     ) -> Result<Transaction, UserError> {
         let cluster = view.cluster().map(|cluster| (cluster.cluster_id.clone(), cluster.feature_level));
@@ -174,11 +174,12 @@ impl Enrollment {
             return Err(ClusterError::CaRotationUnsupported.into());
         }
         // Use the cluster's time, not this node's: a CA that is not yet valid could not sign anything.
-        let new = Signer::generate(&cluster_id, view.now_ms()).map_err(failed)?;
-        let key = self.encryption.keyring(view)?.encrypt(CA_KEY_CONTEXT, new.key_pem().as_bytes()).map_err(failed)?;
+        let new = Signer::generate(&cluster_id, view.now_ms()).map_err(rotation_error)?;
+        let key =
+            self.encryption.keyring(view)?.encrypt(CA_KEY_CONTEXT, new.key_pem().as_bytes()).map_err(rotation_error)?;
         let next = NextAuthority { certificate: new.certificate().to_pem(), key: key.to_record() };
-        let mut transaction = change(view, actor);
-        transaction.put(Authority { next: Some(next), drop_old: without_absent, ..current.clone() });
+        let mut transaction = guarded_transaction(view, actor);
+        transaction.put(Authority { next: Some(next), drop_old: skip_absent, ..current.clone() });
         Ok(transaction)
     }
 
@@ -192,9 +193,11 @@ impl Enrollment {
         let view = self.store.view();
         let down_after = view.cluster().map(|cluster| cluster.node_down_after()).unwrap_or_default();
         let Some((_, contacts)) = sessions.liveness() else { return Ok(()) };
-        // A newly elected or resumed leader has not heard from any node yet, which must not make nodes count as absent.
-        let is_settled = contacts.leading_for >= down_after;
-        let is_present = |node| !is_settled || node == sessions.own() || is_responsive(&contacts, node, down_after);
+        // A newly elected or resumed leader has received no heartbeats yet, so treat all nodes as present until it has
+        // led for `down_after`.
+        let has_led_long_enough = contacts.leading_for >= down_after;
+        let is_present =
+            |node| !has_led_long_enough || node == sessions.local_node() || is_responsive(&contacts, node, down_after);
         let Some(mut step) = next_step(&view, &sessions.reports(), is_present) else { return Ok(()) };
         step.check_term(term);
         commit(&self.store, step).await.map(drop).map_err(|error| error.user_error())
@@ -207,10 +210,10 @@ pub fn trusted_ca_fingerprints(
     credential: &jaco_identity::LiveCredential,
     trusted: &Arc<jaco_identity::LiveAuthorities>,
 ) -> Vec<String> {
-    let signer = credential.current().authority().to_string();
+    let issuer = credential.current().ca().to_string();
     let trusted = trusted.certificates().into_iter().map(|certificate| certificate.fingerprint().to_string());
-    let others = trusted.filter(|fingerprint| *fingerprint != signer).collect::<Vec<_>>();
-    std::iter::once(signer).chain(others).collect()
+    let other_fingerprints = trusted.filter(|fingerprint| *fingerprint != issuer).collect::<Vec<_>>();
+    std::iter::once(issuer).chain(other_fingerprints).collect()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Tracks a node's measurements for the leader's autoscaler and rebalancer, and builds the demand report in its
-//! heartbeats. Performs no I/O.
+//! Collects the load metrics ("demand") that a node sends in its heartbeats for the leader's autoscaler and rebalancer.
+//! Performs no I/O.
 //!
-//! A node with low utilization and no autoscaled services only counts the responses of its routes. `scaling` sums the
-//! demand of all nodes.
+//! A node with low utilization and no autoscaled services only counts the responses of its routes. The `scaling` module
+//! sums the demand of all nodes.
 
 mod rates;
 mod route_responses;
@@ -65,7 +65,7 @@ impl MeasuredDemand {
 
     /// Records the resource usage of this node's replicas.
     pub fn record_usage(&mut self, replicas: impl Iterator<Item = (ReplicaId, v1::ReplicaDemand)>) {
-        self.replicas = replicas.take(MAX_ENTRIES).map(|(id, used)| (id.into(), used)).collect();
+        self.replicas = replicas.take(MAX_ENTRIES).map(|(id, usage)| (id.into(), usage)).collect();
     }
 
     /// Computes the request rates of autoscaled services since the previous call.
@@ -74,7 +74,7 @@ impl MeasuredDemand {
         let counts = routes.take(MAX_ENTRIES).map(|route| CounterSample {
             route: route.key(),
             service: service_key(&route.deployment, &route.service),
-            requests: counters(&route.key()).map_or(0, |counted| counted.responses),
+            requests: counters(&route.key()).map_or(0, |route_counters| route_counters.responses),
         });
         self.rates.update(counts, now);
     }
@@ -90,16 +90,18 @@ impl MeasuredDemand {
         if view.count::<Route>() == 0 && self.replicas.is_empty() {
             return None;
         }
-        // A deployment's state requires scanning all its rollouts and replicas, so compute it once for all its routes.
-        let mut of_deployments = BTreeMap::new();
+        // Computing a deployment's state scans all its rollouts and replicas, so do it once per deployment, not per
+        // route.
+        let mut deployment_states = BTreeMap::new();
         let samples = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
             let RouteCounters { responses, errors, .. } = counters(&route.key())?;
             let read = || RouteSample::of(view, &route.deployment);
-            let state = (*of_deployments.entry(&route.deployment).or_insert_with(read))?;
-            Some((route.key(), state.with(Counts { responses, errors })))
+            let state = (*deployment_states.entry(&route.deployment).or_insert_with(read))?;
+            Some((route.key(), state.with_counts(Counts { responses, errors })))
         });
         let routes = self.responses.update(samples, now);
-        let services = self.rates.by_service(|route| counters(route).map_or(0, |counted| counted.in_flight));
+        let services =
+            self.rates.by_service(|route| counters(route).map_or(0, |route_counters| route_counters.in_flight));
         let demand = v1::Demand { services, replicas: self.replicas.clone(), routes };
         (demand != v1::Demand::default()).then_some(demand)
     }

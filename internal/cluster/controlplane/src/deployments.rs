@@ -1,8 +1,8 @@
 //! Applies, changes, rolls back and deletes deployments.
 //!
 //! The decisions are made by the scheduler's pure [`intent`] functions. Each call computes a transaction from a view,
-//! proposes it, and retries if the state changed in the meantime. A repeated request ID returns the result of the first
-//! attempt, even if that attempt made a repeat impossible, as with a delete.
+//! proposes it, and retries if the state changed in the meantime. Calls with a request ID are idempotent: a retry
+//! returns the original result, even if the deployment has been deleted by then.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::encryption::Encryption;
 use crate::error::{DeploymentError, Step, decrypt_error};
 use crate::feature_level::SERVICE_CHANGES_LEVEL;
 use crate::scheduler_command::commit_once;
-use crate::secrets::{update_versions, users_of_secret};
+use crate::secrets::{specs_using_secret, update_versions};
 
 /// Commands that change deployments. Cheap to clone.
 #[derive(Clone)]
@@ -40,8 +40,8 @@ pub struct ApplyCommand {
     pub jaco_yaml: String,
     /// The compose file as submitted.
     pub compose_yaml: String,
-    /// The identity that applies it.
-    pub by: Requester,
+    /// The identity that requests the apply.
+    pub requester: Requester,
     /// The client's request ID.
     pub request_id: Option<RequestId>,
     /// See [`ApplyRequest::nodes_without_data`].
@@ -59,10 +59,10 @@ pub struct ServicesCommand {
     pub max_replicas: u64,
     /// For a restart: the digests that the registries report for the services' image tags.
     pub lookups: intent::Lookups,
-    /// The configurations of the images that the restart would swap.
-    pub configs: intent::Configs,
+    /// The configurations of the old and new images of a restart that changes images.
+    pub configs: intent::ImageConfigs,
     /// The identity that makes the change.
-    pub by: Requester,
+    pub requester: Requester,
     /// The client's request ID.
     pub request_id: Option<RequestId>,
 }
@@ -82,7 +82,7 @@ pub struct Applied {
     pub revision: u64,
     /// The previously active revision.
     pub previous_revision: Option<u64>,
-    /// The deployment's attempt number.
+    /// The deployment's attempt number, which every apply and rollback increments.
     pub attempt: u64,
     /// Log index of the commit; 0 for a dry run.
     pub index: u64,
@@ -148,8 +148,8 @@ impl Deployments {
 
     /// Returns the result that an apply would have on this view, without writing anything.
     pub fn dry_run_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
-        let prepared = prepare_apply(view, &self.request(command))?;
-        let before = self.stored(view, &command.spec.name, prepared.reply.previous_revision)?;
+        let prepared = prepare_apply(view, &self.apply_request(command))?;
+        let before = self.load_revision(view, &command.spec.name, prepared.reply.previous_revision)?;
         let after = (Arc::new(command.spec.clone()), command.compose_yaml.clone());
         with_dry_run(view, prepared.transaction, applied(prepared.reply, before, after, 0))
     }
@@ -158,12 +158,12 @@ impl Deployments {
     ///
     /// Errors: those of [`intent::apply`], and write errors. Dropping the future does not undo a commit.
     pub async fn apply(&self, command: ApplyCommand) -> Result<Applied, UserError> {
-        let request = self.request(&command);
-        let name = request.spec.name.clone();
-        let (commit, reply) = self.commit(command.request_id, |view| prepare_apply(view, &request)).await?;
+        let apply_request = self.apply_request(&command);
+        let name = apply_request.spec.name.clone();
+        let (commit, reply) = self.commit(command.request_id, |view| prepare_apply(view, &apply_request)).await?;
         let view = self.store.view();
-        let before = self.stored(&view, &name, reply.previous_revision)?;
-        Ok(applied(reply, before, (request.spec, request.compose_yaml), commit.index))
+        let before = self.load_revision(&view, &name, reply.previous_revision)?;
+        Ok(applied(reply, before, (apply_request.spec, apply_request.compose_yaml), commit.index))
     }
 
     /// Returns the result that a rollback would have on this view, without writing anything.
@@ -172,11 +172,11 @@ impl Deployments {
         view: &View,
         deployment: &str,
         to: Option<u64>,
-        by: &Requester,
+        requester: &Requester,
     ) -> Result<Applied, UserError> {
         let name = deployment_name(deployment)?;
-        let prepared = prepare_rollback(view, &name, to, by, self.clock.now_ms())?;
-        with_dry_run(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
+        let prepared = prepare_rollback(view, &name, to, requester, self.clock.now_ms())?;
+        with_dry_run(view, prepared.transaction, self.stored_revision_result(view, &name, prepared.reply, 0)?)
     }
 
     /// Reactivates a stored revision: `to`, or the previously active one.
@@ -186,13 +186,13 @@ impl Deployments {
         &self,
         deployment: &str,
         to: Option<u64>,
-        by: &Requester,
+        requester: &Requester,
         request_id: Option<RequestId>,
     ) -> Result<Applied, UserError> {
         let name = deployment_name(deployment)?;
         let (commit, reply) =
-            self.commit(request_id, |view| prepare_rollback(view, &name, to, by, self.clock.now_ms())).await?;
-        self.stored_change(&self.store.view(), &name, reply, commit.index)
+            self.commit(request_id, |view| prepare_rollback(view, &name, to, requester, self.clock.now_ms())).await?;
+        self.stored_revision_result(&self.store.view(), &name, reply, commit.index)
     }
 
     /// Scales, restarts, stops or starts services, by creating a new revision from the active one.
@@ -201,20 +201,20 @@ impl Deployments {
     /// `version_incompatible` during an upgrade, and write errors.
     pub async fn change_services(&self, command: &ServicesCommand) -> Result<Applied, UserError> {
         let name = deployment_name(&command.deployment)?;
-        let prepare = |view: &View| prepare_apply(view, &self.changed_request(view, &name, command)?);
+        let prepare = |view: &View| prepare_apply(view, &self.service_change_request(view, &name, command)?);
         let (commit, reply) = self.commit(command.request_id, prepare).await?;
-        self.stored_change(&self.store.view(), &name, reply, commit.index)
+        self.stored_revision_result(&self.store.view(), &name, reply, commit.index)
     }
 
-    /// Rolls out the services that restart when this secret changes, and returns their deployments. Calling it again
-    /// finishes any remaining ones.
+    /// Rolls out the services that restart when this secret changes, and returns their deployments. After a partial
+    /// failure, another call rolls out the remaining services.
     pub async fn restart_for_secret(
         &self,
         secret: &jaco_types::SecretName,
-        by: &Requester,
+        requester: &Requester,
     ) -> Result<Vec<String>, UserError> {
         let view = self.store.view();
-        let active = users_of_secret(&view, secret).filter_map(|spec| view.active_spec(&spec.name));
+        let active = specs_using_secret(&view, secret).filter_map(|spec| view.active_spec(&spec.name));
         let mut outdated: Vec<String> = active
             .filter(|spec| update_versions(&view, &mut DeploymentSpec::clone(spec)))
             .map(|spec| spec.name.to_string())
@@ -226,8 +226,8 @@ impl Deployments {
                 change: ServiceChange::NewSecrets,
                 max_replicas: u64::MAX,
                 lookups: intent::Lookups::new(),
-                configs: intent::Configs::new(),
-                by: by.clone(),
+                configs: intent::ImageConfigs::new(),
+                requester: requester.clone(),
                 request_id: None,
             };
             self.change_services(&command)
@@ -238,7 +238,7 @@ impl Deployments {
     }
 
     /// Builds the apply request for the active revision with the change applied.
-    fn changed_request(
+    fn service_change_request(
         &self,
         view: &View,
         name: &DeploymentName,
@@ -248,19 +248,19 @@ impl Deployments {
             return Err(DeploymentError::CannotChangeServices.into());
         }
         let deployment: &Deployment = intent::find_deployment(view, name)?;
-        let active = self.stored(view, name, Some(deployment.active_revision))?;
-        let active = active.ok_or_else(|| missing(name, deployment.active_revision))?;
+        let active = self.load_revision(view, name, Some(deployment.active_revision))?;
+        let active = active.ok_or_else(|| missing_revision(name, deployment.active_revision))?;
         command.change.check_data(view, name)?;
         let mut spec = command.change.apply_to(&active.spec, &deployment.outcomes.skipped, command.max_replicas)?;
         if command.change == ServiceChange::NewSecrets {
             update_versions(view, &mut spec);
         }
-        intent::Pinning::Restart.pin(view, &mut spec, &command.lookups, &command.configs)?;
+        intent::PinMode::Restart.pin(view, &mut spec, &command.lookups, &command.configs)?;
         Ok(ApplyRequest {
             spec: Arc::new(spec),
             jaco_yaml: active.jaco_yaml,
             compose_yaml: active.compose_yaml,
-            by: command.by.clone(),
+            requester: command.requester.clone(),
             now_ms: self.clock.now_ms(),
             kind: command.change.kind(),
             nodes_without_data: Default::default(),
@@ -285,12 +285,12 @@ impl Deployments {
         self.commit(request_id, prepare).await.map(|(commit, _)| commit.index)
     }
 
-    fn request(&self, command: &ApplyCommand) -> ApplyRequest {
+    fn apply_request(&self, command: &ApplyCommand) -> ApplyRequest {
         ApplyRequest {
             spec: Arc::new(command.spec.clone()),
             jaco_yaml: command.jaco_yaml.clone(),
             compose_yaml: command.compose_yaml.clone(),
-            by: command.by.clone(),
+            requester: command.requester.clone(),
             now_ms: self.clock.now_ms(),
             kind: RevisionKind::Apply,
             nodes_without_data: command.nodes_without_data.clone(),
@@ -321,7 +321,7 @@ impl Deployments {
     }
 
     /// Returns the decrypted revision, if it is still stored.
-    fn stored(
+    fn load_revision(
         &self,
         view: &View,
         name: &DeploymentName,
@@ -333,21 +333,24 @@ impl Deployments {
     }
 
     /// Returns the result of a change that activated a stored revision.
-    fn stored_change(
+    fn stored_revision_result(
         &self,
         view: &View,
         name: &DeploymentName,
         reply: Reply,
         index: u64,
     ) -> Result<Applied, UserError> {
-        let before = self.stored(view, name, reply.previous_revision)?;
-        let after = self.stored(view, name, Some(reply.revision))?.ok_or_else(|| missing(name, reply.revision))?;
+        let before = self.load_revision(view, name, reply.previous_revision)?;
+        let after = self
+            .load_revision(view, name, Some(reply.revision))?
+            .ok_or_else(|| missing_revision(name, reply.revision))?;
         Ok(applied(reply, before, (after.spec, after.compose_yaml), index))
     }
 }
 
 fn with_dry_run(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
-    // A real apply compresses these texts. Uncompressed, they might exceed the transaction size limit.
+    // Drop the manifests and other texts. A real apply compresses them; uncompressed, they might exceed the transaction
+    // size limit.
     for write in &mut transaction.writes {
         if let Write::Put(Entity::DeploymentRevision(revision)) = write {
             revision.take_texts();
@@ -357,17 +360,17 @@ fn with_dry_run(view: &View, mut transaction: Transaction, applied: Applied) -> 
     Ok(Applied { dry_run: jaco_scheduler::plan_dry_run(&after, &applied.after.name), ..applied })
 }
 
-fn missing(name: &DeploymentName, revision: u64) -> DeploymentError {
+fn missing_revision(name: &DeploymentName, revision: u64) -> DeploymentError {
     DeploymentError::MissingRevision { name: name.clone(), revision }
 }
 
 fn deployment_name(text: &str) -> Result<DeploymentName, DeploymentError> {
     DeploymentName::new(text)
-        .map_err(|problem| DeploymentError::InvalidDeploymentName { given: text.to_owned(), problem })
+        .map_err(|problem| DeploymentError::InvalidDeploymentName { input: text.to_owned(), problem })
 }
 
-fn prepare_apply(view: &View, request: &ApplyRequest) -> Result<Prepared, UserError> {
-    let planned = intent::apply(view, request)?;
+fn prepare_apply(view: &View, apply_request: &ApplyRequest) -> Result<Prepared, UserError> {
+    let planned = intent::apply(view, apply_request)?;
     let attempt = attempt_of(&planned.transaction);
     let reply = Reply { revision: planned.revision, previous_revision: planned.previous_revision, attempt };
     Ok(Prepared { transaction: planned.transaction, reply })
@@ -377,10 +380,10 @@ fn prepare_rollback(
     view: &View,
     name: &DeploymentName,
     to: Option<u64>,
-    by: &Requester,
+    requester: &Requester,
     now_ms: u64,
 ) -> Result<Prepared, UserError> {
-    let planned = intent::rollback(view, name, to, by, now_ms)?;
+    let planned = intent::rollback(view, name, to, requester, now_ms)?;
     let attempt = attempt_of(&planned.transaction);
     let reply = Reply { revision: planned.revision, previous_revision: Some(planned.previous_revision), attempt };
     Ok(Prepared { transaction: planned.transaction, reply })

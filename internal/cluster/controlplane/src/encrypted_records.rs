@@ -3,7 +3,7 @@
 //! Values are found only through [`jaco_types::EncryptedValues`], so that a key rotation cannot miss one.
 //!
 //! Invariant: a transaction that writes a newly encrypted value checks that the newest data key is unchanged
-//! ([`check_newest`]). Nothing is therefore encrypted with a key that was rotated concurrently, and a key can be
+//! ([`check_newest_key`]). Nothing is therefore encrypted with a key that was rotated concurrently, and a key can be
 //! dropped once no record in the view needs it.
 
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use jaco_types::{Actor, DataKey, Entity, UserError};
 use crate::encryption::Encryption;
 use crate::error::decrypt_error;
 
-/// Maximum number of records per step, well below the transaction limit.
-const MAX_STEP_RECORDS: usize = 1_000;
-/// Maximum size of the records in one step: half the transaction limit. A larger record gets its own step.
-const MAX_STEP_BYTES: usize = 512 * 1024;
+/// Maximum number of records per batch, well below the transaction limit.
+const MAX_BATCH_RECORDS: usize = 1_000;
+/// Maximum size of the records in one batch: half the transaction limit. A larger record gets its own batch.
+const MAX_BATCH_BYTES: usize = 512 * 1024;
 
-/// Returns the epoch of the oldest data key that still encrypts a stored value.
-pub(crate) fn oldest_in_use(view: &View) -> Option<u64> {
+/// Returns the epoch (version) of the oldest data key that still encrypts a stored value.
+pub(crate) fn oldest_epoch_in_use(view: &View) -> Option<u64> {
     entities(view).flat_map(|(_, entity)| entity.encrypted_values()).map(|value| value.epoch).min()
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn reencrypt(view: &View, encryption: &Encryption, newest: u64) -> Re
         return Ok(None);
     }
     let keyring = encryption.newest_keyring(view)?;
-    step(view, stale, |record, entity| {
+    encrypt_batch(view, stale, |record, entity| {
         let mut entity = entity.clone();
         let context = EncryptionContext { kind: entity.kind().as_str(), key: &record.key };
         for value in entity.encrypted_values_mut() {
@@ -46,9 +46,9 @@ pub(crate) fn reencrypt(view: &View, encryption: &Encryption, newest: u64) -> Re
     })
 }
 
-/// Builds a transaction from as many of these records as fit in one step, each transformed by `encrypt`. A record for
+/// Builds a transaction from as many of these records as fit in one batch, each transformed by `encrypt`. A record for
 /// which `encrypt` returns `None` is left unchanged.
-pub(crate) fn step<'a>(
+pub(crate) fn encrypt_batch<'a>(
     view: &View,
     records: impl Iterator<Item = (&'a Arc<Record>, &'a Entity)>,
     encrypt: impl Fn(&Record, &Entity) -> Result<Option<Entity>, UserError>,
@@ -57,7 +57,7 @@ pub(crate) fn step<'a>(
     let mut bytes = 0;
     for (record, entity) in records {
         bytes += record.body.len();
-        let is_full = transaction.writes.len() >= MAX_STEP_RECORDS || bytes > MAX_STEP_BYTES;
+        let is_full = transaction.writes.len() >= MAX_BATCH_RECORDS || bytes > MAX_BATCH_BYTES;
         if is_full && !transaction.writes.is_empty() {
             break;
         }
@@ -70,12 +70,12 @@ pub(crate) fn step<'a>(
     if transaction.writes.is_empty() {
         return Ok(None);
     }
-    check_newest(&mut transaction, view);
+    check_newest_key(&mut transaction, view);
     Ok(Some(transaction))
 }
 
 /// Adds a check that the newest data key is still the one in this view.
-pub(crate) fn check_newest(transaction: &mut Transaction, view: &View) {
+pub(crate) fn check_newest_key(transaction: &mut Transaction, view: &View) {
     if let Some(newest) = view.list::<DataKey>().last() {
         let key = DataKey::key_of(newest.epoch);
         transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key));
@@ -94,7 +94,7 @@ impl Encryption {
     /// # Errors
     /// `internal` if this node has no copy of the newest data key yet.
     pub fn keyring_for(&self, transaction: &mut Transaction, view: &View) -> Result<Keyring, UserError> {
-        check_newest(transaction, view);
+        check_newest_key(transaction, view);
         self.newest_keyring(view)
     }
 

@@ -15,13 +15,13 @@ use jaco_identity::{Ciphertext, EncryptionContext, Keyring};
 use jaco_state::{MAX_TRANSACTION_BYTES, ProposeError, Transaction, View, Write};
 use jaco_types::{DeploymentRevision, Entity, Kind, RevisionTexts, Stored, UserError};
 
-use crate::encrypted_records::{check_newest, entities, step};
+use crate::encrypted_records::{check_newest_key, encrypt_batch, entities};
 use crate::encryption::Encryption;
 use crate::error::{InternalError, decrypt_error};
 use crate::feature_level::ENCRYPTED_REVISIONS_LEVEL;
 
 /// Bytes that a transaction may need in addition to one record.
-const OVERHEAD: usize = 4096;
+const TRANSACTION_OVERHEAD_BYTES: usize = 4096;
 
 impl Encryption {
     /// Decrypts a revision.
@@ -35,11 +35,11 @@ impl Encryption {
     ) -> Result<Cow<'a, DeploymentRevision>, UserError> {
         let Some(encrypted) = &revision.sealed else { return Ok(Cow::Borrowed(revision)) };
         let encrypted = Ciphertext::from_record(encrypted).map_err(decrypt_error)?;
-        let packed =
+        let compressed =
             self.keyring(view)?.decrypt(encryption_context(&revision.key()), &encrypted).map_err(decrypt_error)?;
         let mut plaintext = revision.clone();
         plaintext.sealed = None;
-        plaintext.put_texts(unpack(&packed)?);
+        plaintext.put_texts(decompress(&compressed)?);
         Ok(Cow::Owned(plaintext))
     }
 
@@ -63,7 +63,7 @@ impl Encryption {
         for revision in plaintext {
             encrypt(&keyring, revision)?;
         }
-        check_newest(transaction, view);
+        check_newest_key(transaction, view);
         Ok(())
     }
 }
@@ -81,13 +81,14 @@ pub(crate) fn encrypt_plaintext_revisions(
         return Ok(None);
     }
     let keyring = encryption.newest_keyring(view)?;
-    step(view, plaintext, |_, entity| {
+    encrypt_batch(view, plaintext, |_, entity| {
         let Some(mut revision) = DeploymentRevision::from_entity(entity).cloned() else { return Ok(None) };
         encrypt(&keyring, &mut revision)?;
         let encrypted = revision.into_entity();
         // A revision that barely fit in plaintext may be too large once encrypted. Leave it in plaintext and encrypt
         // the others.
-        let fits = encrypted.encode().is_ok_and(|body| body.len() + OVERHEAD <= MAX_TRANSACTION_BYTES);
+        let fits =
+            encrypted.encode().is_ok_and(|body| body.len() + TRANSACTION_OVERHEAD_BYTES <= MAX_TRANSACTION_BYTES);
         Ok(fits.then_some(encrypted))
     })
 }
@@ -101,28 +102,28 @@ fn encryption_context(key: &str) -> EncryptionContext<'_> {
 }
 
 fn encrypt(keyring: &Keyring, revision: &mut DeploymentRevision) -> Result<(), UserError> {
-    let packed = pack(&revision.take_texts())?;
+    let compressed = compress(&revision.take_texts())?;
     revision.sealed =
-        Some(keyring.encrypt(encryption_context(&revision.key()), &packed).map_err(decrypt_error)?.to_record());
+        Some(keyring.encrypt(encryption_context(&revision.key()), &compressed).map_err(decrypt_error)?.to_record());
     Ok(())
 }
 
 /// Serializes the texts as compressed JSON. They are highly repetitive, and ciphertext cannot be compressed later.
-fn pack(texts: &RevisionTexts) -> Result<Vec<u8>, UserError> {
+fn compress(texts: &RevisionTexts) -> Result<Vec<u8>, UserError> {
     let text = serde_json::to_vec(texts).map_err(decrypt_error)?;
     // The limit applies to the uncompressed plaintext.
     if text.len() > MAX_TRANSACTION_BYTES {
         let error = ProposeError::TooLarge { unit: "bytes", size: text.len(), limit: MAX_TRANSACTION_BYTES };
         return Err(error.user_error());
     }
-    let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
-    Ok(packed.write_all(&text).and_then(|()| packed.finish()).map_err(decrypt_error)?)
+    let mut compressed = DeflateEncoder::new(Vec::new(), Compression::fast());
+    Ok(compressed.write_all(&text).and_then(|()| compressed.finish()).map_err(decrypt_error)?)
 }
 
-fn unpack(packed: &[u8]) -> Result<RevisionTexts, InternalError> {
+fn decompress(compressed: &[u8]) -> Result<RevisionTexts, InternalError> {
     let mut text = Vec::new();
     let limit = u64::try_from(MAX_TRANSACTION_BYTES).unwrap_or(u64::MAX);
-    DeflateDecoder::new(packed).take(limit).read_to_end(&mut text).map_err(decrypt_error)?;
+    DeflateDecoder::new(compressed).take(limit).read_to_end(&mut text).map_err(decrypt_error)?;
     serde_json::from_slice(&text).map_err(|_| decrypt_error("the decrypted data is not a valid revision"))
 }
 

@@ -18,13 +18,13 @@ pub const CA_KEY_CONTEXT: EncryptionContext<'static> = EncryptionContext { kind:
 #[derive(Debug, Clone)]
 pub struct Encryption {
     node: NodeId,
-    secret: EncryptionSecretKey,
+    secret_key: EncryptionSecretKey,
 }
 
 impl Encryption {
     /// Creates an instance for this node and its key-encryption key.
-    pub fn new(node: NodeId, secret: EncryptionSecretKey) -> Self {
-        Encryption { node, secret }
+    pub fn new(node: NodeId, secret_key: EncryptionSecretKey) -> Self {
+        Encryption { node, secret_key }
     }
 
     /// Returns the data keys of which this node has copies.
@@ -37,7 +37,7 @@ impl Encryption {
         for record in view.list::<jaco_types::DataKey>() {
             let Some(copy) = record.copies.get(&self.node.to_string()) else { continue };
             let decrypted =
-                DataKeyCopy::from_text(copy).and_then(|copy| copy.decrypt(&self.secret, &cluster.cluster_id));
+                DataKeyCopy::from_text(copy).and_then(|copy| copy.decrypt(&self.secret_key, &cluster.cluster_id));
             keyring.insert(decrypted.map_err(decrypt_error)?);
         }
         Ok(keyring)
@@ -88,14 +88,14 @@ pub fn first_data_key(
     cluster: &ClusterMeta,
     authority: &Authority,
     node: NodeId,
-    own: &EncryptionPublicKey,
+    node_public_key: &EncryptionPublicKey,
     recovery: &EncryptionPublicKey,
 ) -> Result<(jaco_types::DataKey, jaco_types::EncryptedValue), UserError> {
     let key = DataKey::generate(1).map_err(decrypt_error)?;
     let copy = |recipient| DataKeyCopy::encrypt(&key, recipient, &cluster.cluster_id).map_err(decrypt_error);
     let record = jaco_types::DataKey {
         epoch: key.epoch(),
-        copies: [(node.to_string(), copy(own)?.to_text())].into(),
+        copies: [(node.to_string(), copy(node_public_key)?.to_text())].into(),
         recovery: copy(recovery)?.to_text(),
     };
     let encrypted = key.encrypt(CA_KEY_CONTEXT, authority.key_pem().as_bytes()).map_err(decrypt_error)?;

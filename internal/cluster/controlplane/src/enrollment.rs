@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_identity::{Certificate, CertificateRequest, EncryptionPublicKey, JoinedNode};
-use jaco_scheduler::intent::{self, Admission, Joining, NewToken};
+use jaco_scheduler::intent::{self, Admission, JoiningNode, NewToken};
 use jaco_state::{Clock, Leadership, ProposeError, RequestId, Retry, Store, Transaction, View, update};
 use jaco_types::{Hostname, JoinToken, Node, NodeId, NodeOperationKind, Requester, UserError};
 
@@ -33,14 +33,14 @@ pub struct JoinRequest {
     /// SHA-256 of the token's secret, in lowercase hex.
     pub token_hash: String,
     /// The machine's CSR.
-    pub request: CertificateRequest,
-    /// The node record. Its keys are replaced by those in `request` and `seal_key`.
+    pub csr: CertificateRequest,
+    /// The node record. Its public keys are replaced by those in `csr` and `encryption_key`.
     pub node: Node,
     /// Highest feature level that the machine supports.
     pub feature_level: u32,
-    /// The public key to encrypt its data key copies to.
-    pub seal_key: EncryptionPublicKey,
-    /// The IP ranges that its host routes to other networks.
+    /// The public key with which the machine's data key copies are encrypted.
+    pub encryption_key: EncryptionPublicKey,
+    /// The IP ranges that the machine already routes to other networks.
     pub host_routes: Vec<ipnet::Ipv4Net>,
 }
 
@@ -54,7 +54,7 @@ pub struct Joined {
     /// The PEM-encoded node certificate.
     pub certificate: String,
     /// The PEM-encoded CA certificate.
-    pub authority: String,
+    pub ca_certificate: String,
     /// The other nodes.
     pub nodes: Vec<JoinedNode>,
     /// See [`jaco_types::ClusterMeta::serves_ipv6`].
@@ -86,20 +86,20 @@ impl Enrollment {
     /// `csr_invalid`, and write errors. Only the leader commits a join: a follower runs the same checks, and then
     /// returns `no_leader`.
     pub async fn join(&self, mut join: JoinRequest) -> Result<Joined, UserError> {
-        let public_key = join.request.public_key().to_string();
+        let public_key = join.csr.public_key().to_string();
         join.node.public_keys = vec![public_key];
-        join.node.seal_key = join.seal_key.to_string();
+        join.node.seal_key = join.encryption_key.to_string();
         join.node.joined_at_ms = self.clock.now_ms();
-        // The node's session adds the names once the cluster reaches that feature level.
+        // Once the cluster reaches that feature level, the leader adds the names from the node's session.
         if self.store.view().cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
             join.node.public_names.clear();
         }
-        let joining = Joining { token_hash: join.token_hash.clone(), node: join.node.clone() };
+        let joining = JoiningNode { token_hash: join.token_hash.clone(), node: join.node.clone() };
         let mut certificate = String::new();
         let plan = |view: &View| {
-            check_level(view, &join)?;
+            check_feature_level(view, &join)?;
             match intent::admit(view, &joining, self.clock.now_ms())? {
-                Admission::Again(joiner) => {
+                Admission::AlreadyJoined(joiner) => {
                     certificate = joiner.certificate;
                     Ok(None)
                 }
@@ -110,8 +110,8 @@ impl Enrollment {
                     let Leadership::Leader { term } = self.store.leadership() else {
                         return Err(ProposeError::NoLeader.user_error());
                     };
-                    certificate = self.sign_certificate(view, &join.request, &join.node)?.to_pem();
-                    let copies = self.encryption.copies_for(view, join.node.id, &join.seal_key)?;
+                    certificate = self.sign_certificate(view, &join.csr, &join.node)?.to_pem();
+                    let copies = self.encryption.copies_for(view, join.node.id, &join.encryption_key)?;
                     let mut transaction = intent::join(view, &joining, certificate.clone(), copies);
                     transaction.check_term(term);
                     Ok(Some(transaction))
@@ -126,7 +126,7 @@ impl Enrollment {
             cluster_id: view.cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default(),
             incarnation: view.incarnation(),
             certificate,
-            authority: ca_certificate_pem(&view)?,
+            ca_certificate: ca_certificate_pem(&view)?,
             nodes: nodes_for_joiner(&view, join.node.id),
             serves_ipv6: view.cluster().is_some_and(|cluster| cluster.serves_ipv6),
         })
@@ -137,13 +137,13 @@ impl Enrollment {
     ///
     /// # Errors
     /// `node_unknown` if the node has no record; `csr_invalid` if the key is not the node's own.
-    pub fn renew(&self, node: NodeId, request: &CertificateRequest) -> Result<String, UserError> {
+    pub fn renew(&self, node: NodeId, csr: &CertificateRequest) -> Result<String, UserError> {
         let view = self.store.view();
         let record = view.get::<Node>(&node.to_string()).ok_or(ClusterError::UnknownNode(node))?;
-        if !record.public_keys.contains(&request.public_key().to_string()) {
+        if !record.public_keys.contains(&csr.public_key().to_string()) {
             return Err(ClusterError::RenewalWithOtherKey(record.hostname.clone()).into());
         }
-        Ok(self.sign_certificate(&view, request, record)?.to_pem())
+        Ok(self.sign_certificate(&view, csr, record)?.to_pem())
     }
 
     /// Issues a join token whose secret has this hash.
@@ -166,11 +166,11 @@ impl Enrollment {
         };
         self.commit(request_id, plan).await?;
         // For a retried request, the store holds the token from the first attempt.
-        let known = self.store.view().get::<JoinToken>(hash).cloned();
-        known.or(issued).ok_or_else(|| ClusterError::TokenNotStored.into())
+        let stored = self.store.view().get::<JoinToken>(hash).cloned();
+        stored.or(issued).ok_or_else(|| ClusterError::TokenNotStored.into())
     }
 
-    /// Issues an operator token, and a client certificate if `request` is given. Returns the issue time and the PEM
+    /// Issues an operator token, and a client certificate if `csr` is given. Returns the issue time and the PEM
     /// certificate, which is empty if none was requested.
     ///
     /// # Errors
@@ -178,18 +178,18 @@ impl Enrollment {
     pub async fn issue_token(
         &self,
         mut token: NewToken,
-        request: Option<&CertificateRequest>,
-        by: &Requester,
+        csr: Option<&CertificateRequest>,
+        requester: &Requester,
         request_id: Option<RequestId>,
     ) -> Result<(u64, String), UserError> {
-        token.certificate_keys = request.iter().map(|request| request.public_key().to_string()).collect();
+        token.certificate_keys = csr.iter().map(|csr| csr.public_key().to_string()).collect();
         let now_ms = self.clock.now_ms();
-        let plan = |view: &View| intent::issue_token(view, token.clone(), now_ms, by).map(Some);
+        let plan = |view: &View| intent::issue_token(view, token.clone(), now_ms, requester).map(Some);
         self.commit(request_id, plan).await?;
         let view = self.store.view();
         let issued_at_ms = view.get::<jaco_types::Token>(token.identity.as_str()).map_or(now_ms, |t| t.issued_at_ms);
-        let Some(request) = request else { return Ok((issued_at_ms, String::new())) };
-        let certificate = sign_operator(&self.encryption.authority(&view)?, request, &token, now_ms)?;
+        let Some(csr) = csr else { return Ok((issued_at_ms, String::new())) };
+        let certificate = sign_operator(&self.encryption.authority(&view)?, csr, &token, now_ms)?;
         Ok((issued_at_ms, certificate.to_pem()))
     }
 
@@ -203,15 +203,15 @@ impl Enrollment {
         actor: &str,
         request_id: Option<RequestId>,
     ) -> Result<u64, UserError> {
-        let mut since = 0;
+        let mut revocation_time_ms = 0;
         let plan = |view: &View| {
             let (transaction, revoked_at_ms) = intent::revoke_token(view, identity, self.clock.now_ms(), actor)?;
-            since = revoked_at_ms;
+            revocation_time_ms = revoked_at_ms;
             Ok((!transaction.is_empty()).then_some(transaction))
         };
         self.commit(request_id, plan).await?;
         let view = self.store.view();
-        Ok(view.get::<jaco_types::Token>(identity).and_then(|token| token.revoked_at_ms).unwrap_or(since))
+        Ok(view.get::<jaco_types::Token>(identity).and_then(|token| token.revoked_at_ms).unwrap_or(revocation_time_ms))
     }
 
     /// Requests that a node be drained or removed. The leader performs the operation; the caller watches the node's
@@ -263,8 +263,8 @@ impl Enrollment {
         self.commit(request_id, |view| intent::accept_data(view, hostname, actor)).await
     }
 
-    /// Commits the transaction that `plan` computes. An already committed request is not planned again, because its own
-    /// commit may have made that impossible.
+    /// Commits the transaction that `plan` computes. Idempotent: an already committed request is not planned again,
+    /// because planning could fail on the state that the first attempt produced.
     pub(crate) async fn commit(
         &self,
         request_id: Option<RequestId>,
@@ -286,15 +286,10 @@ impl Enrollment {
             .map_err(jaco_state::UpdateError::<UserError>::into_user_error)
     }
 
-    fn sign_certificate(
-        &self,
-        view: &View,
-        request: &CertificateRequest,
-        node: &Node,
-    ) -> Result<Certificate, UserError> {
+    fn sign_certificate(&self, view: &View, csr: &CertificateRequest, node: &Node) -> Result<Certificate, UserError> {
         sign_node(
             &self.encryption.authority(view)?,
-            request,
+            csr,
             node,
             view.incarnation(),
             (self.clock.now_ms(), self.validity),
@@ -303,7 +298,7 @@ impl Enrollment {
 }
 
 /// Rejects a node that could not read the records that other nodes write.
-fn check_level(view: &View, join: &JoinRequest) -> Result<(), ClusterError> {
+fn check_feature_level(view: &View, join: &JoinRequest) -> Result<(), ClusterError> {
     let level = view.cluster().map(|cluster| cluster.feature_level).unwrap_or_default();
     if join.feature_level >= level {
         return Ok(());

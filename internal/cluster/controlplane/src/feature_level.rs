@@ -1,5 +1,5 @@
-//! Lists what each cluster feature level adds. During an upgrade, the cluster stays at the level that all its nodes
-//! support.
+//! Lists what each cluster feature level adds. A feature level is a version of the stored formats. During an upgrade,
+//! the cluster stays at the level that all its nodes support.
 //!
 //! - Level 3 adds the mesh: see [`jaco_types::ClusterMeta::has_mesh`].
 //! - Level 4 adds HTTPS: see [`jaco_types::ClusterMeta::has_https`].

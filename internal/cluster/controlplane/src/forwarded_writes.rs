@@ -1,18 +1,19 @@
 //! Authorizes the writes that other nodes forward to this leader. Performs no I/O.
 //!
-//! The node that received a request has checked it against its own view. That view may be stale, and the node may be
-//! faulty or compromised, so the leader checks again. On its own behalf, a node may write only its observations. Any
-//! other write requires a currently active identity with the necessary role. Joins and re-encryption with a new key
-//! have no identity, so they run on the leader and are never forwarded as writes.
+//! The forwarding node has already authorized the request against its copy of the cluster state. That copy may be
+//! stale, and the node may be faulty or compromised, so the leader checks again. On its own behalf, a node may write
+//! only the state that it observes. Any other write requires an unrevoked operator identity with the necessary role.
+//! Joins and re-encryption with a new key have no identity, so they run on the leader and are never forwarded as
+//! writes.
 //!
-//! Invariant: a command that passes unchecked (see [`is_outdated`]) always fails when it is applied.
+//! Invariant: a command that skips authorization (see [`is_outdated`]) always fails when it is applied.
 
 mod own_records;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
-use jaco_consensus::ForwardedWrites;
+use jaco_consensus::WriteAuthorizer;
 use jaco_scheduler::intent::{AllowedBinds, authorize_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
@@ -20,7 +21,7 @@ use jaco_types::{
     PushedImage, ReplicaDesired, Requester, Role, Sandbox, Stored, Token,
 };
 
-use self::own_records::{is_new_key_of_old_node, is_own};
+use self::own_records::{is_legacy_key_renewal, is_own};
 use crate::error::WriteRejection;
 
 /// One write in a command: a put or a delete.
@@ -58,13 +59,13 @@ impl<'a> Change<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClusterWrites;
 
-impl ForwardedWrites for ClusterWrites {
+impl WriteAuthorizer for ClusterWrites {
     fn actor_is_node(&self, command: &Command) -> bool {
         actor_is_node(command)
     }
 
-    fn authorize(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String> {
-        authorize(view, from, command).map_err(|rejection| rejection.to_string())
+    fn authorize(&self, view: &View, sender: NodeId, command: &Command) -> Result<(), String> {
+        authorize(view, sender, command).map_err(|rejection| rejection.to_string())
     }
 }
 
@@ -73,8 +74,8 @@ fn actor_is_node(command: &Command) -> bool {
     command.actor().is_node()
 }
 
-/// Authorizes a command sent by node `from`. `view` includes every change that this leader has acknowledged.
-fn authorize(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRejection> {
+/// Authorizes a command from the node `sender`. `view` includes every change that this leader has acknowledged.
+fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), WriteRejection> {
     if is_outdated(view, command) {
         return Ok(());
     }
@@ -82,46 +83,48 @@ fn authorize(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRe
     let actor = author.as_str();
     let changes: Vec<Change<'_>> = command.written().map(|written| Change::read(command, written)).collect();
     if author.is_node() {
-        let Some(foreign) = changes.iter().find(|change| !is_own(view, from, change, &changes)) else { return Ok(()) };
-        if author == Actor::System && is_new_key_of_old_node(view, &changes) {
+        let Some(foreign_change) = changes.iter().find(|change| !is_own(view, sender, change, &changes)) else {
+            return Ok(());
+        };
+        if author == Actor::System && is_legacy_key_renewal(view, &changes) {
             return Ok(());
         }
-        // These actor names are reserved. No operator can have one, so no permission allows the write.
+        // Node actor names are reserved, so no operator token exists that could permit the write.
         if view.get::<Token>(actor).is_none() {
-            return Err(WriteRejection::NotOwnedByNode { node: from, record: describe(foreign) });
+            return Err(WriteRejection::NotOwnedByNode { node: sender, record: describe(foreign_change) });
         }
     }
-    let by = requester(view, actor)?;
-    let role = by.permissions.role;
+    let principal = find_requester(view, actor)?;
+    let role = principal.permissions.role;
     let is_login = !changes.is_empty() && changes.iter().all(|change| change.kind == Some(Kind::DashboardLogin));
     if role == Role::Viewer && !is_login {
-        return Err(WriteRejection::Viewer(by.identity));
+        return Err(WriteRejection::Viewer(principal.identity));
     }
-    let needed_role = |change: &Change<'_>| change.kind.map_or(Role::Admin, |kind| kind.rules().changed_by);
+    let needed_role = |change: &Change<'_>| change.kind.map_or(Role::Admin, |kind| kind.rules().write_role);
     if let Some(change) = changes.iter().find(|change| !role.allows(needed_role(change))) {
-        return Err(WriteRejection::RoleTooLow { identity: by.identity, role, record: describe(change) });
+        return Err(WriteRejection::RoleTooLow { identity: principal.identity, role, record: describe(change) });
     }
-    if let Some(change) = changes.iter().find(|change| !is_in_scope(view, &by, change)) {
+    if let Some(change) = changes.iter().find(|change| !is_in_scope(view, &principal, change)) {
         return Err(WriteRejection::OutOfScope {
-            identity: by.identity,
-            limit: by.deployments,
+            identity: principal.identity,
+            limit: principal.deployments,
             record: describe(change),
         });
     }
-    changes.iter().try_for_each(|change| authorize_content(view, &by, change, &changes))
+    changes.iter().try_for_each(|change| authorize_content(view, &principal, change, &changes))
 }
 
 /// Returns whether the record is in the requester's scope, both before and after the change. A domain claim is exempt,
-/// because it passes between the deployments that share the domain.
-fn is_in_scope(view: &View, by: &Requester, change: &Change<'_>) -> bool {
+/// because its ownership moves between the deployments that share the domain.
+fn is_in_scope(view: &View, principal: &Requester, change: &Change<'_>) -> bool {
     let before = change.kind.and_then(|kind| view.record(kind as u32, change.key)?.entity.as_ref());
-    let is_within = |record: &Entity| {
-        record.deployment().is_some_and(|name| by.deployments.allows(name))
+    let is_accessible = |record: &Entity| {
+        record.deployment().is_some_and(|name| principal.deployments.allows(name))
             || Claim::from_entity(record).is_some_and(|claim| claim.kind == ClaimKind::Domain)
-            || PushedImage::from_entity(record).is_some_and(|push| push.is_within(&by.deployments))
+            || PushedImage::from_entity(record).is_some_and(|push| push.is_within(&principal.deployments))
             || DashboardLogin::from_entity(record).is_some()
     };
-    !by.deployments.is_limited() || before.into_iter().chain(&change.record).all(is_within)
+    !principal.deployments.is_limited() || before.into_iter().chain(&change.record).all(is_accessible)
 }
 
 /// Rejects records that exceed the requester's permissions, such as a more privileged token or a deployment with host
@@ -129,52 +132,52 @@ fn is_in_scope(view: &View, by: &Requester, change: &Change<'_>) -> bool {
 /// changed.
 fn authorize_content(
     view: &View,
-    by: &Requester,
+    principal: &Requester,
     change: &Change<'_>,
-    all: &[Change<'_>],
+    all_changes: &[Change<'_>],
 ) -> Result<(), WriteRejection> {
-    let identity = || by.identity.clone();
+    let identity = || principal.identity.clone();
     let is_undecodable = change.kind.is_some() && !change.is_delete && change.record.is_none();
-    if is_undecodable && by.permissions != Permissions::ALL {
-        return Err(WriteRejection::Unreadable { identity: identity(), record: describe(change) });
+    if is_undecodable && principal.permissions != Permissions::ALL {
+        return Err(WriteRejection::Undecodable { identity: identity(), record: describe(change) });
     }
-    if change.put::<ReplicaDesired>().is_some() && !by.permissions.role.allows(Role::Admin) {
-        return Err(WriteRejection::PlacesReplica { identity: identity(), record: describe(change) });
+    if change.put::<ReplicaDesired>().is_some() && !principal.permissions.role.allows(Role::Admin) {
+        return Err(WriteRejection::SchedulesReplica { identity: identity(), record: describe(change) });
     }
-    if by.permissions.role == Role::Sandbox && writes_foreign_sandbox(view, by, change) {
+    if principal.permissions.role == Role::Sandbox && writes_foreign_sandbox(view, principal, change) {
         return Err(WriteRejection::ForeignSandbox(identity()));
     }
     if let Some(token) = change.put::<Token>().filter(|token| token.revoked_at_ms.is_none())
-        && !by.permissions.covers(token.permissions())
+        && !principal.permissions.covers(token.permissions())
     {
         return Err(WriteRejection::PrivilegeEscalation(identity()));
     }
-    if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *by) {
+    if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *principal) {
         return Err(WriteRejection::ForeignPush(identity()));
     }
-    if change.put::<DashboardLogin>().is_some_and(|login| login.identity != by.identity) {
+    if change.put::<DashboardLogin>().is_some_and(|login| login.identity != principal.identity) {
         return Err(WriteRejection::ForeignLogin(identity()));
     }
-    let Some(revision) = revision_to_authorize(view, change, all) else { return Ok(()) };
-    // The allowed bind mounts apply only if nodes check them again before starting a container.
+    let Some(revision) = revision_to_authorize(view, change, all_changes) else { return Ok(()) };
+    // The bind mount allowlist applies only if the nodes enforce it again before starting a container.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    authorize_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(WriteRejection::HostAccess)
+    authorize_host_access(&revision.spec, principal, &allowed).map(|_admitted| ()).map_err(WriteRejection::HostAccess)
 }
 
 /// Returns whether a change affects a sandbox that has another owner, before or after the change.
-fn writes_foreign_sandbox(view: &View, by: &Requester, change: &Change<'_>) -> bool {
+fn writes_foreign_sandbox(view: &View, principal: &Requester, change: &Change<'_>) -> bool {
     if change.kind != Some(Kind::Sandbox) {
         return false;
     }
     let before_and_after = [view.get::<Sandbox>(change.key), change.put()];
-    before_and_after.into_iter().flatten().any(|sandbox| sandbox.owner != by.identity)
+    before_and_after.into_iter().flatten().any(|sandbox| sandbox.owner != principal.identity)
 }
 
 /// Returns the revision that a change writes, or the stored revision that it activates.
 fn revision_to_authorize<'a>(
     view: &'a View,
     change: &'a Change<'_>,
-    all: &[Change<'_>],
+    all_changes: &[Change<'_>],
 ) -> Option<&'a DeploymentRevision> {
     if let Some(written) = change.put::<DeploymentRevision>() {
         return Some(written);
@@ -182,7 +185,7 @@ fn revision_to_authorize<'a>(
     let deployment = change.put::<Deployment>()?;
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     // A revision written by this command is authorized as a separate change.
-    let is_written = all.iter().any(|change| change.put::<DeploymentRevision>().is_some() && change.key == key);
+    let is_written = all_changes.iter().any(|change| change.put::<DeploymentRevision>().is_some() && change.key == key);
     if is_written { None } else { view.get(&key) }
 }
 
@@ -204,7 +207,7 @@ fn is_outdated(view: &View, command: &Command) -> bool {
 }
 
 /// Looks up an identity and its current permissions.
-fn requester(view: &View, actor: &str) -> Result<Requester, WriteRejection> {
+fn find_requester(view: &View, actor: &str) -> Result<Requester, WriteRejection> {
     if actor == Actor::Local.as_str() {
         return Ok(Requester::local());
     }

@@ -1,7 +1,7 @@
-//! Rotates the cluster's data key, and re-encrypts all values with the new key.
+//! Rotates the data key, which encrypts the secrets in the cluster state, and re-encrypts all values with the new key.
 //!
-//! The first step generates a key with copies for the current nodes. Later steps re-encrypt the values, and the last
-//! deletes the old keys. Each step is a transaction, so a new leader resumes where the previous one stopped.
+//! The first step generates a key, with an encrypted copy for each current node. Later steps re-encrypt the values, and
+//! the last deletes the old keys. Each step is a transaction, so a new leader resumes where the previous one stopped.
 //! [`plan_rotation`] computes the next step. A rotation starts automatically when a removed node has a copy of the
 //! newest key.
 //!
@@ -19,14 +19,14 @@ use jaco_task::{LoopSpec, Supervisor};
 use jaco_types::{Actor, Authority, Component, Node, RecoveryRecipient, UserError};
 use tokio::time::Instant;
 
-use crate::encrypted_records::{oldest_in_use, reencrypt};
+use crate::encrypted_records::{oldest_epoch_in_use, reencrypt};
 use crate::encrypted_revisions::encrypt_plaintext_revisions;
 use crate::encryption::Encryption;
 use crate::enrollment::Enrollment;
 use crate::error::{ClusterError, InternalError, Step};
 use crate::wake::wake_on_changes;
 
-type Record = jaco_types::DataKey;
+type DataKeyRecord = jaco_types::DataKey;
 
 /// Name of the data key rotation loop.
 pub const DATA_KEY_LOOP: &str = "data-key";
@@ -37,12 +37,12 @@ const ROTATION_TIMEOUT: Duration = Duration::from_secs(55);
 /// Maximum number of steps per pass. Their commits wake the loop for the next pass.
 const MAX_STEPS: usize = 16;
 
-fn failed(reason: impl std::fmt::Display) -> InternalError {
+fn rotation_error(reason: impl std::fmt::Display) -> InternalError {
     Step::RotateDataKey.failed(reason)
 }
 
-fn newest(view: &View) -> Option<&Record> {
-    view.list::<Record>().last()
+fn newest(view: &View) -> Option<&DataKeyRecord> {
+    view.list::<DataKeyRecord>().last()
 }
 
 /// Returns whether the newest data key must be rotated because a removed node has a copy of it.
@@ -50,9 +50,9 @@ pub fn rotation_due(view: &View) -> bool {
     newest(view).is_some_and(|record| record.copies.keys().any(|node| view.get::<Node>(node).is_none()))
 }
 
-/// Returns the next step of a rotation that is due or in progress. After that, returns steps that encrypt revisions
-/// that an older version stored in plaintext. Returns `None` when nothing is left to do. The leader's loop adds the
-/// term check.
+/// Returns the next step of a rotation that is due or in progress. Once the rotation is complete, returns steps to
+/// encrypt any plaintext revisions from an older version. Returns `None` when nothing is left to do. The caller fences
+/// each step with the leader's term.
 ///
 /// Pure, except for generating random keys and nonces.
 ///
@@ -63,7 +63,7 @@ pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Tran
         return rotate(view, encryption, Actor::System).map(Some);
     }
     let Some(newest) = newest(view) else { return Ok(None) };
-    let step = reencrypt(view, encryption, newest.epoch)?.or_else(|| drop_unused(view, newest.epoch));
+    let step = reencrypt(view, encryption, newest.epoch)?.or_else(|| delete_unused_keys(view, newest.epoch));
     step.map_or_else(|| encrypt_plaintext_revisions(view, encryption), |step| Ok(Some(step)))
 }
 
@@ -73,58 +73,63 @@ pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Tran
 /// # Errors
 /// `cluster_uninitialized` if there is no key yet; `internal` if the system random number generator fails.
 pub fn rotate(view: &View, encryption: &Encryption, actor: impl Into<Actor>) -> Result<Transaction, UserError> {
-    let none = || ClusterError::Uninitialized;
-    let cluster = view.cluster().ok_or_else(none)?;
-    let current = newest(view).ok_or_else(none)?;
-    let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(none)?;
+    let uninitialized = || ClusterError::Uninitialized;
+    let cluster = view.cluster().ok_or_else(uninitialized)?;
+    let current = newest(view).ok_or_else(uninitialized)?;
+    let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(uninitialized)?;
     // A node that cannot decrypt the current values cannot re-encrypt them either, so fail before creating another key.
     if encryption.keyring(view)?.get(current.epoch).is_none() {
-        return Err(failed(format!("this node has no copy of data key {}", current.epoch)).into());
+        return Err(rotation_error(format!("this node has no copy of data key {}", current.epoch)).into());
     }
-    let key = DataKey::generate(current.epoch.saturating_add(1)).map_err(failed)?;
+    let key = DataKey::generate(current.epoch.saturating_add(1)).map_err(rotation_error)?;
     let copy = |recipient: &str| {
-        let recipient: EncryptionPublicKey = recipient.parse().map_err(failed)?;
-        DataKeyCopy::encrypt(&key, &recipient, &cluster.cluster_id).map(|copy| copy.to_text()).map_err(failed)
+        let recipient: EncryptionPublicKey = recipient.parse().map_err(rotation_error)?;
+        DataKeyCopy::encrypt(&key, &recipient, &cluster.cluster_id).map(|copy| copy.to_text()).map_err(rotation_error)
     };
     let nodes = view.list::<Node>().filter(|node| !node.seal_key.is_empty());
     let copies = nodes.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
-    let record = Record {
+    let record = DataKeyRecord {
         epoch: key.epoch(),
         copies: copies.collect::<Result<_, InternalError>>()?,
         recovery: copy(&recovery.public_key)?,
     };
-    let old = Record::key_of(current.epoch);
-    let new = Record::key_of(record.epoch);
+    let old_record_key = DataKeyRecord::key_of(current.epoch);
+    let new_record_key = DataKeyRecord::key_of(record.epoch);
     let mut transaction = Transaction::new(actor);
-    transaction.check_unchanged::<Record>(old.clone(), view.version::<Record>(&old)).check_absent::<Record>(new);
+    transaction
+        .check_unchanged::<DataKeyRecord>(old_record_key.clone(), view.version::<DataKeyRecord>(&old_record_key))
+        .check_absent::<DataKeyRecord>(new_record_key);
     transaction.audit("key_rotated", [("epoch", record.epoch.to_string())]);
     // Rewrite the current key unchanged, so that a concurrent join conflicts and retries.
     transaction.put(current.clone()).put(record);
     Ok(transaction)
 }
 
-fn drop_unused(view: &View, newest: u64) -> Option<Transaction> {
-    let needed = oldest_in_use(view).unwrap_or(newest).min(newest);
-    let unused: Vec<u64> = view.list::<Record>().map(|record| record.epoch).filter(|epoch| *epoch < needed).collect();
+fn delete_unused_keys(view: &View, newest: u64) -> Option<Transaction> {
+    let oldest_needed = oldest_epoch_in_use(view).unwrap_or(newest).min(newest);
+    let unused: Vec<u64> =
+        view.list::<DataKeyRecord>().map(|record| record.epoch).filter(|epoch| *epoch < oldest_needed).collect();
     if unused.is_empty() {
         return None;
     }
     let mut transaction = Transaction::new(Actor::System);
-    check_authority(&mut transaction, view);
+    check_ca_unchanged(&mut transaction, view);
     for epoch in unused {
-        let key = Record::key_of(epoch);
-        transaction.check_unchanged::<Record>(key.clone(), view.version::<Record>(&key)).delete::<Record>(key);
+        let key = DataKeyRecord::key_of(epoch);
+        transaction
+            .check_unchanged::<DataKeyRecord>(key.clone(), view.version::<DataKeyRecord>(&key))
+            .delete::<DataKeyRecord>(key);
     }
     Some(transaction)
 }
 
-fn check_authority(transaction: &mut Transaction, view: &View) {
+fn check_ca_unchanged(transaction: &mut Transaction, view: &View) {
     // The key of the singleton CA record.
     transaction.check_unchanged::<Authority>("authority", view.version::<Authority>("authority"));
 }
 
 impl Enrollment {
-    /// Returns this node's access to encrypted values.
+    /// Returns the handle with which this node encrypts and decrypts values.
     pub fn encryption(&self) -> &Encryption {
         &self.encryption
     }
@@ -164,9 +169,9 @@ impl Enrollment {
     pub async fn rotate_key(&self, actor: &str, request_id: Option<RequestId>) -> Result<u64, UserError> {
         self.commit(request_id, |view| rotate(view, &self.encryption, actor).map(Some)).await?;
         let mut view = self.store.view();
-        let epoch = newest(&view).ok_or_else(|| failed("the new key was not stored"))?.epoch;
+        let epoch = newest(&view).ok_or_else(|| rotation_error("the new key was not stored"))?.epoch;
         let deadline = Instant::now() + ROTATION_TIMEOUT;
-        while view.list::<Record>().any(|key| key.epoch < epoch) {
+        while view.list::<DataKeyRecord>().any(|key| key.epoch < epoch) {
             let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
             let unfinished = ClusterError::RotationUnfinished { epoch, loop_name: DATA_KEY_LOOP };
             view = next.map_err(|_elapsed| unfinished)?.map_err(|error| error.user_error())?;

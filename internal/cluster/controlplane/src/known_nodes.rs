@@ -2,8 +2,8 @@
 //!
 //! A node that was offline misses the joins of other nodes, one of which may now be the leader. A certificate alone
 //! does not prove membership, because an attacker with a copy of any node's disk can sign certificates. This node
-//! therefore queries the nodes that it knows. If it knows only one, and that one has been replaced,
-//! [`trusts_certificates`] decides.
+//! therefore asks the peers in its member list for confirmation. If the list has only one peer, and that peer has been
+//! replaced, [`trusts_certificates`] decides.
 
 mod queries;
 
@@ -61,7 +61,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Determines whether an unknown node belongs to the cluster.
 pub struct KnownNodes {
-    own: NodeId,
+    local_node: NodeId,
     store: Arc<dyn Store>,
     client: NodeClient,
     /// The nodes listed in this node's join response. Empty on the first node, and after a join with an earlier
@@ -71,9 +71,9 @@ pub struct KnownNodes {
 }
 
 impl KnownNodes {
-    /// Creates the checker for node `own`. `joined` holds the nodes listed in its join response.
-    pub fn new(own: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
-        KnownNodes { own, store, client, joined, queries: Queries::default() }
+    /// Creates the checker for `local_node`. `joined` contains the nodes listed in its join response.
+    pub fn new(local_node: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
+        KnownNodes { local_node, store, client, joined, queries: Queries::default() }
     }
 
     /// Returns whether the node with this key belongs to the cluster: either this node's join response listed it, or a
@@ -82,10 +82,10 @@ impl KnownNodes {
     /// `address` is the caller's source address. Concurrent queries are limited per address.
     pub async fn confirm(&self, node: NodeId, public_key: &str, address: IpAddr) -> bool {
         let view = self.store.view();
-        if is_listed_at_join(&view, self.own, &self.joined, node, public_key) {
+        if is_listed_at_join(&view, self.local_node, &self.joined, node, public_key) {
             return true;
         }
-        // The leader's state is complete, so no other node knows more.
+        // The leader's member list is up to date, so querying other nodes would not help.
         if matches!(self.store.leadership(), Leadership::Leader { .. }) {
             return false;
         }
@@ -98,21 +98,21 @@ impl KnownNodes {
     async fn query_known_nodes(&self, view: &View, node: NodeId, public_key: &str) -> bool {
         let mut queries: FuturesUnordered<_> = nodes_to_query(view, &self.joined)
             .into_iter()
-            .filter(|(known, _)| *known != self.own && *known != node)
+            .filter(|(known, _)| *known != self.local_node && *known != node)
             .map(|(known, address)| {
                 let request = v1::ConfirmNodeRequest { node_id: node.0, public_key: public_key.to_owned() };
                 async move { self.client.request(known, &address, request, QUERY_TIMEOUT).await }
             })
             .collect();
-        let mut is_alone = queries.len() == 1;
+        let mut is_only_peer_unreachable = queries.len() == 1;
         while let Some(response) = queries.next().await {
             match response {
                 Ok(response) if response.confirmed => return true,
-                Ok(_) | Err(NodeCallError::Remote(_)) => is_alone = false,
+                Ok(_) | Err(NodeCallError::Remote(_)) => is_only_peer_unreachable = false,
                 Err(_) => {}
             }
         }
-        let is_trusted = is_alone && trusts_certificates(view, node);
+        let is_trusted = is_only_peer_unreachable && trusts_certificates(view, node);
         if is_trusted {
             tracing::warn!(%node, "accepted an unknown node based on its certificate alone, because the only known \
                                    node is not responding");
@@ -123,30 +123,37 @@ impl KnownNodes {
 
 /// Returns whether an unknown node's certificate is sufficient while the only known node is unreachable.
 ///
-/// Confirmation queries protect against the disk of a removed node, so any known removal rules this out. The remaining
-/// risk is a node that joined and was removed while this one was offline. The alternative is a node that never catches
-/// up.
+/// Confirmation queries protect against certificates forged with a removed node's disk, so this returns false if any
+/// removal is recorded. The remaining risk is a node that joined and was removed while this one was offline. Without
+/// this fallback, this node could never catch up.
 pub fn trusts_certificates(view: &View, node: NodeId) -> bool {
     view.count::<Tombstone>() == 0 && view.version::<Node>(&node.to_string()).is_none()
 }
 
 /// Returns the nodes to list in a join response: all except the joining node.
 pub fn nodes_for_joiner(view: &View, joiner: NodeId) -> Vec<JoinedNode> {
-    let others = view.list::<Node>().filter(|node| node.id != joiner);
-    let named = |node: &Node| JoinedNode {
+    let peers = view.list::<Node>().filter(|node| node.id != joiner);
+    let to_joined_node = |node: &Node| JoinedNode {
         node_id: node.id,
         public_keys: node.public_keys.clone(),
         address: node.cluster_address.clone(),
     };
-    others.map(named).collect()
+    peers.map(to_joined_node).collect()
 }
 
-/// Returns whether this node accepts `node` without confirmation because of its own join. Until its state includes that
-/// join, it may also lack the leader's record, so the nodes listed in the join response are accepted. Earlier versions
-/// listed none; in that case every node is accepted until the first copy of the cluster state arrives.
-pub fn is_listed_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: NodeId, public_key: &str) -> bool {
-    let own = own.to_string();
-    if view.get::<Node>(&own).is_some() || view.get::<Tombstone>(&own).is_some() {
+/// Returns whether `node` is accepted without a confirmation query because this node has just joined. Until this node's
+/// state includes its own join, the leader's record may be missing too, so the nodes listed in the join response are
+/// accepted. Earlier versions listed none; in that case every node is accepted until the first copy of the cluster
+/// state arrives.
+pub fn is_listed_at_join(
+    view: &View,
+    local_node: NodeId,
+    joined: &[JoinedNode],
+    node: NodeId,
+    public_key: &str,
+) -> bool {
+    let local_node = local_node.to_string();
+    if view.get::<Node>(&local_node).is_some() || view.get::<Tombstone>(&local_node).is_some() {
         return false;
     }
     let is_node = |known: &JoinedNode| known.node_id == node && known.public_keys.iter().any(|key| key == public_key);
@@ -172,12 +179,12 @@ mod tests {
     const OWN: NodeId = NodeId(2);
 
     fn accepted(view: &View, joined: &[(u64, &str)], caller: (u64, &str)) -> bool {
-        let named = |(id, key): &(u64, &str)| JoinedNode {
+        let to_joined_node = |(id, key): &(u64, &str)| JoinedNode {
             node_id: NodeId(*id),
             public_keys: vec![(*key).to_owned()],
             address: String::new(),
         };
-        let joined: Vec<_> = joined.iter().map(named).collect();
+        let joined: Vec<_> = joined.iter().map(to_joined_node).collect();
         is_listed_at_join(view, OWN, &joined, NodeId(caller.0), caller.1)
     }
 

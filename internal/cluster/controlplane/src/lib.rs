@@ -33,7 +33,7 @@ mod wake;
 mod withdrawal;
 
 pub use backup::{
-    BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobChunk, ReadBackupError, Reader,
+    BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobChunk, ReadBackupError, ReaderVersion,
     blobs_to_back_up, images_to_back_up, read_backup, write_backup,
 };
 pub use bootstrap::JoiningMachine;
@@ -44,16 +44,16 @@ pub use encryption::{CA_KEY_CONTEXT, Encryption, first_data_key};
 pub use enrollment::{Enrollment, JoinRequest, Joined};
 pub use forwarded_writes::ClusterWrites;
 pub use jaco_scheduler::intent::{
-    AbandonedCopy, AllowedBinds, Configs, CopyChoice, Lookups, NOT_BUILT, NewToken, Pinning, RolloutCommand,
+    AbandonedCopy, AllowedBinds, CopyChoice, ImageConfigs, Lookups, NOT_BUILT, NewToken, PinMode, RolloutCommand,
     VolumeMove, authorize_exec, authorize_host_access, authorize_image_names, authorize_scope,
-    authorize_unpinned_images, changed_images, check_keeps_volumes, check_projects_level, data_nodes,
-    drop_unsupported_restarts, find_node, forbidden_repositories, forget_pushes, image_changes, is_awaited_by,
+    authorize_unpinned_images, changed_images, check_projects_level, check_volumes_not_abandoned, data_nodes,
+    delete_pushes, drop_unsupported_restarts, find_node, forbidden_repositories, image_changes, is_awaited_by,
     needs_copy, one_off_node, protect_used_paths, push_image, remove_image, validate_push,
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
 pub use jaco_scheduler::{
-    Explanation, check_split_database, explain, is_kept_by_data, is_scaled_down, lost_data, node_name, renamed_copy_on,
-    scaling_warnings, shared_data_warnings, unassigned_copy_warning, unmovable_replicas,
+    Explanation, check_split_database, explain, is_pinned_by_data, is_scaled_down, lost_data, node_name,
+    renamed_copy_on, scaling_warnings, shared_data_warnings, unassigned_copy_warning, unmovable_replicas,
 };
 pub use key_rotation::{DATA_KEY_LOOP, plan_rotation, rotate, rotation_due};
 pub use known_nodes::{
@@ -67,12 +67,12 @@ pub use move_aside::{finish_moving_aside, move_aside};
 pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE_LOOP, Renewal, Signers};
 pub use restore::{
-    FoundRepository, Recovered, Recovery, Restore, Staging, decrypt_data_keys, dry_run_restore, precheck_empty,
+    Recovered, Recovery, Restore, SourceRepository, Staging, decrypt_data_keys, dry_run_restore, precheck_empty,
     precheck_not_in_use,
 };
 pub use scheduler_command::SchedulerCommand;
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
-pub use secrets::{RecordChange, fill_secrets, users_of_secret};
+pub use secrets::{RecordChange, fill_secrets, specs_using_secret};
 pub use sessions::{
     BootClock, DialError, HEARTBEAT_INTERVAL, HostSampler, Lease, MAX_CLOCK_SKEW, NodeReport, NodeSample,
     SessionClient, SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable,

@@ -1,9 +1,9 @@
 //! Runs the leader's control loops for nodes: failure detection, voter selection, drains and removals.
 //!
-//! The loops share one session table. Each is a thin wrapper around a pure decision function: [`LivenessPass`] marks
-//! unresponsive nodes and publishes node reports, [`MembershipPass`] reconciles Raft membership with the node records,
-//! and [`OperationsPass`] performs drains and removals. The loops run on every node, but act only on a leader that has
-//! a quorum. Each transaction is fenced by the term.
+//! The loops share one session table, which records the nodes' heartbeats. Each loop is a thin wrapper around a pure
+//! decision function: [`LivenessPass`] marks unresponsive nodes and publishes node reports, [`MembershipPass`]
+//! reconciles Raft membership with the node records, and [`OperationsPass`] performs drains and removals. The loops run
+//! on every node, but act only on a leader that has a quorum. Each transaction is fenced by the term.
 //!
 //! Invariants: an idle cluster writes nothing; only these loops change Raft membership, one change at a time.
 
@@ -50,42 +50,42 @@ pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership",
 #[derive(Clone)]
 pub struct LeaderLoops {
     store: Arc<dyn Store>,
-    table: SessionTable,
+    session_table: SessionTable,
     raft: Arc<dyn RaftMembership>,
 }
 
 impl LeaderLoops {
     /// Creates the loops for this node.
-    pub fn new(store: Arc<dyn Store>, table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
-        LeaderLoops { store, table, raft }
+    pub fn new(store: Arc<dyn Store>, session_table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
+        LeaderLoops { store, session_table, raft }
     }
 
     /// Returns the loop that marks unresponsive nodes; see [`LivenessPass`].
     pub fn liveness(&self) -> LivenessPass {
-        LivenessPass::new(Arc::clone(&self.store), self.table.clone())
+        LivenessPass::new(Arc::clone(&self.store), self.session_table.clone())
     }
 
     /// Returns the loop that reconciles Raft membership; see [`MembershipPass`].
     pub fn members(&self) -> MembershipPass {
-        MembershipPass::new(Arc::clone(&self.store), self.table.clone(), Arc::clone(&self.raft))
+        MembershipPass::new(Arc::clone(&self.store), self.session_table.clone(), Arc::clone(&self.raft))
     }
 
     /// Returns the loop that performs drains and removals; see [`OperationsPass`].
     pub fn operations(&self) -> OperationsPass {
-        OperationsPass::new(Arc::clone(&self.store), self.table.clone(), Arc::clone(&self.raft))
+        OperationsPass::new(Arc::clone(&self.store), self.session_table.clone(), Arc::clone(&self.raft))
     }
 
     /// Starts all loops, under the names in [`LEADER_LOOPS`]. Must be called inside a tokio runtime.
     pub fn spawn(&self, supervisor: &Supervisor) {
-        let table = self.table.clone();
+        let session_table = self.session_table.clone();
         let restart = OnExit::Restart(Backoff::default());
         supervisor.spawn_service("session-confirm", restart, move |context| {
-            let table = table.clone();
-            async move { table.confirm(context).await }
+            let session_table = session_table.clone();
+            async move { session_table.confirm(context).await }
         });
         // Retry soon: after a short election, liveness checks must resume at once.
-        let spec = |name, tick| {
-            LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERSHIP_INTERVAL))
+        let spec = |name, interval| {
+            LoopSpec::new(name, interval).backoff(Backoff::new(Duration::from_millis(100), MEMBERSHIP_INTERVAL))
         };
         let loops = self.clone();
         supervisor.spawn_woken_loop(spec("liveness", LIVENESS_INTERVAL), self.liveness(), move |wake| {
@@ -94,22 +94,22 @@ impl LeaderLoops {
         supervisor.spawn_loop(
             spec("scaling", SCALING_INTERVAL),
             Wake::new(),
-            ScalingPass::new(Arc::clone(&self.store), self.table.clone()),
+            ScalingPass::new(Arc::clone(&self.store), self.session_table.clone()),
         );
         let store = Arc::clone(&self.store);
-        let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Membership);
-        supervisor.spawn_woken_loop(spec("membership", MEMBERSHIP_INTERVAL), self.members(), woken.clone());
-        supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_INTERVAL), self.operations(), woken);
+        let waker = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Membership);
+        supervisor.spawn_woken_loop(spec("membership", MEMBERSHIP_INTERVAL), self.members(), waker.clone());
+        supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_INTERVAL), self.operations(), waker);
     }
 
-    /// Wakes the loop when an unresponsive node returns, or when this node becomes the leader.
+    /// Wakes the loop when an unresponsive node sends a heartbeat again, or when this node becomes the leader.
     async fn wake_liveness(self, wake: Wake) {
-        let mut lead_gained = self.store.leadership_gained();
+        let mut leadership_gained = self.store.leadership_gained();
         loop {
             tokio::select! {
                 biased;
-                Ok(()) = lead_gained.changed() => {}
-                () = self.table.node_returned() => {}
+                Ok(()) = leadership_gained.changed() => {}
+                () = self.session_table.wait_for_node_recovery() => {}
             }
             wake.notify();
         }

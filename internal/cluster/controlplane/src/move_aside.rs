@@ -1,7 +1,7 @@
 //! Moves a removed node's state aside, so that the machine can join a cluster again.
 //!
 //! The state is kept for at least a week in `left-<time>` under the data directory, because if the removal was a
-//! mistake, it is the only copy of this node's data. Creating the directory `leaving` is the commit point;
+//! mistake, it is the only copy of this node's data. Creating the directory `in_progress_dir` is the commit point;
 //! [`finish_moving_aside`] completes the move after a crash.
 
 use std::io;
@@ -12,22 +12,22 @@ use jaco_fs::{create_private_directory, sync_directory};
 
 /// How long the most recently moved state is retained.
 const RETENTION_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Holds the state while it is being moved.
-const LEAVING: &str = "leaving";
-const LEFT: &str = "left-";
+/// Directory that contains the state during the move.
+const MOVE_IN_PROGRESS_DIR: &str = "leaving";
+const MOVED_STATE_PREFIX: &str = "left-";
 /// File in the moved state that records the time of the first start after the move. The clock may have been wrong at
 /// the time of removal.
-const SEEN: &str = "seen";
-/// The cluster's parts of the data directory. The node's keys move first: without them, the machine no longer counts as
-/// a cluster member.
-const PARTS: [&str; 9] = ["node", "raft", "ingress/cache", "wg", "resolv", "network", "blobs", "logs", "history"];
+const FIRST_START_FILE: &str = "seen";
+/// The cluster-specific subdirectories of the data directory. The node's keys move first: without them, the machine no
+/// longer counts as a cluster member.
+const STATE_DIRS: [&str; 9] = ["node", "raft", "ingress/cache", "wg", "resolv", "network", "blobs", "logs", "history"];
 
 /// Moves the cluster state aside and returns its new location. Blocks.
 ///
 /// # Errors
 /// I/O or permission errors. The next start retries.
 pub fn move_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
-    create(&data_dir.join(LEAVING))?;
+    create_and_sync_dir(&data_dir.join(MOVE_IN_PROGRESS_DIR))?;
     finish_moving_aside(data_dir, now_ms)
 }
 
@@ -37,51 +37,53 @@ pub fn move_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
 /// # Errors
 /// I/O or permission errors. The next start retries.
 pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
-    let leaving = data_dir.join(LEAVING);
-    if !leaving.try_exists()? {
+    let in_progress_dir = data_dir.join(MOVE_IN_PROGRESS_DIR);
+    if !in_progress_dir.try_exists()? {
         remove_old_states(data_dir, now_ms)?;
         return Ok(None);
     }
     // The newest state must have the highest number, even if the clock was ahead earlier.
-    let newest = left(data_dir)?.last().map_or(0, |(time, _)| time.saturating_add(1));
-    let kept = data_dir.join(format!("{LEFT}{}", now_ms.max(newest)));
-    for part in PARTS {
-        let from = data_dir.join(part);
-        let to = leaving.join(part);
+    let newest = list_moved_states(data_dir)?.last().map_or(0, |(time, _)| time.saturating_add(1));
+    let kept = data_dir.join(format!("{MOVED_STATE_PREFIX}{}", now_ms.max(newest)));
+    for state_dir in STATE_DIRS {
+        let from = data_dir.join(state_dir);
+        let to = in_progress_dir.join(state_dir);
         if from.try_exists()? {
             to.parent().map(std::fs::create_dir_all).transpose()?;
             std::fs::rename(&from, &to)?;
             from.parent().map(sync_directory).transpose()?;
         }
     }
-    std::fs::rename(&leaving, &kept)?;
+    std::fs::rename(&in_progress_dir, &kept)?;
     sync_directory(data_dir)?;
     remove_old_states(data_dir, now_ms)?;
     Ok(Some(kept))
 }
 
 /// Lists the states that were moved aside, oldest first.
-fn left(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+fn list_moved_states(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut kept = Vec::new();
     for entry in std::fs::read_dir(data_dir)? {
         let entry = entry?;
-        let time = entry.file_name().to_str().and_then(|name| name.strip_prefix(LEFT)?.parse::<u64>().ok());
+        let time =
+            entry.file_name().to_str().and_then(|name| name.strip_prefix(MOVED_STATE_PREFIX)?.parse::<u64>().ok());
         kept.extend(time.map(|time| (time, entry.path())));
     }
     kept.sort_unstable();
     Ok(kept)
 }
 
-/// Removes all states but the newest, which is removed a week after the first start that saw it.
+/// Removes all moved states except the newest. The newest is removed a week after the first daemon start that follows
+/// its move.
 fn remove_old_states(data_dir: &Path, now_ms: u64) -> io::Result<()> {
-    let mut kept = left(data_dir)?;
+    let mut kept = list_moved_states(data_dir)?;
     let Some((_, newest)) = kept.pop() else { return Ok(()) };
     for (_, path) in kept {
         std::fs::remove_dir_all(path)?;
     }
-    let seen = newest.join(SEEN);
-    match std::fs::read_to_string(&seen).ok().and_then(|text| text.trim().parse::<u64>().ok()) {
-        None => std::fs::write(&seen, now_ms.to_string()),
+    let first_start_file = newest.join(FIRST_START_FILE);
+    match std::fs::read_to_string(&first_start_file).ok().and_then(|text| text.trim().parse::<u64>().ok()) {
+        None => std::fs::write(&first_start_file, now_ms.to_string()),
         Some(since) if Duration::from_millis(now_ms.saturating_sub(since)) > RETENTION_PERIOD => {
             std::fs::remove_dir_all(newest)
         }
@@ -89,7 +91,7 @@ fn remove_old_states(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     }
 }
 
-fn create(path: &Path) -> io::Result<()> {
+fn create_and_sync_dir(path: &Path) -> io::Result<()> {
     create_private_directory(path)?;
     path.parent().map(sync_directory).transpose().map(|_| ())
 }
@@ -117,7 +119,7 @@ mod tests {
         let there = |path: &str| data.path().join(path).exists();
         assert_eq!(finish_moving_aside(data.path(), 1).unwrap(), None);
         assert!(there("node/id") && there("raft/log/1"));
-        create(&data.path().join(LEAVING)).unwrap();
+        create_and_sync_dir(&data.path().join(MOVE_IN_PROGRESS_DIR)).unwrap();
         // The process died after moving the first part.
         std::fs::rename(data.path().join("node"), data.path().join("leaving/node")).unwrap();
         std::fs::create_dir_all(data.path().join("left-6")).unwrap();
@@ -141,7 +143,7 @@ mod tests {
             std::fs::create_dir_all(data.path().join(format!("left-{time}/node"))).unwrap();
         }
         std::fs::create_dir_all(data.path().join("left-behind")).unwrap();
-        let left = |now_ms: u64| {
+        let list_moved_states = |now_ms: u64| {
             finish_moving_aside(data.path(), now_ms).unwrap();
             let names = std::fs::read_dir(data.path()).unwrap().map(|entry| entry.unwrap().file_name());
             let mut names: Vec<String> = names.map(|name| name.into_string().unwrap()).collect();
@@ -150,11 +152,11 @@ mod tests {
         };
         let first = 1000 * DAY_MS;
         assert_eq!(
-            left(first),
+            list_moved_states(first),
             ["left-7", "left-behind"],
             "its age counts from now on, whatever the clock said at the removal"
         );
-        assert_eq!(left(first + 7 * DAY_MS), ["left-7", "left-behind"]);
-        assert_eq!(left(first + 7 * DAY_MS + 1), ["left-behind"], "what has another name is not ours");
+        assert_eq!(list_moved_states(first + 7 * DAY_MS), ["left-7", "left-behind"]);
+        assert_eq!(list_moved_states(first + 7 * DAY_MS + 1), ["left-behind"], "what has another name is not ours");
     }
 }

@@ -20,18 +20,18 @@ impl NetworkChange {
         store: &dyn Store,
         name: &NetworkName,
         actor: &str,
-        request: Option<RequestId>,
+        request_id: Option<RequestId>,
     ) -> Result<(), UserError> {
         let plan = |view: &View| {
-            if request.is_some_and(|request| view.commit_of(&request).is_some()) {
+            if request_id.is_some_and(|request_id| view.commit_of(&request_id).is_some()) {
                 return Ok(None);
             }
             let mut transaction = match self {
                 NetworkChange::Create => intent::create_network(view, name, actor)?,
                 NetworkChange::Remove => intent::remove_network(view, name, actor)?,
             };
-            if let Some(request) = request {
-                transaction.request_id(request);
+            if let Some(request_id) = request_id {
+                transaction.request_id(request_id);
             }
             Ok(Some(transaction))
         };

@@ -41,9 +41,9 @@ const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the schedule of loop `name` for certificates that are valid for `validity`.
 fn spec(name: &str, validity: Duration) -> LoopSpec {
-    let tick = CHECK_INTERVAL.min(validity / CHECKS_PER_VALIDITY);
-    let max_backoff = if tick < CHECK_INTERVAL { tick } else { MAX_BACKOFF };
-    LoopSpec::new(name, tick).backoff(Backoff::new(INITIAL_BACKOFF.min(tick), max_backoff))
+    let interval = CHECK_INTERVAL.min(validity / CHECKS_PER_VALIDITY);
+    let max_backoff = if interval < CHECK_INTERVAL { interval } else { MAX_BACKOFF };
+    LoopSpec::new(name, interval).backoff(Backoff::new(INITIAL_BACKOFF.min(interval), max_backoff))
 }
 
 /// Requests a certificate from other nodes.
@@ -97,8 +97,8 @@ impl Renewal {
     /// Syncs the trusted CAs with the cluster state. Renews the certificate if it is due, lacks a name from the node
     /// record, or was not issued by the current signing CA.
     pub(crate) async fn pass(self) -> Result<(), String> {
-        // Return a failure only at the end: without a leader the node must still renew its certificate, which it may
-        // need in order to reach one.
+        // Defer this error until the end. The sync fails without a leader, and the node may need a renewed certificate
+        // in order to reach one.
         let synced = self.sync_trusted_cas().await;
         let current = self.credential.current();
         let info = current.certificate().info();
@@ -115,8 +115,9 @@ impl Renewal {
             // locally.
             Err(error) if reason.is_some_and(|reason| reason.is_rejected()) => {
                 let signed = self.sign_remotely(&request).await;
-                signed
-                    .map_err(|others| format!("{error}; no other node could sign the certificate either: {others}"))?
+                signed.map_err(|remote_errors| {
+                    format!("{error}; no other node could sign the certificate either: {remote_errors}")
+                })?
             }
             Err(error) => return Err(error.to_string()),
         };
@@ -139,7 +140,7 @@ impl Renewal {
     /// linearizable read.
     async fn sync_trusted_cas(&self) -> Result<(), String> {
         let trusted = self.authorities.certificates();
-        let is_current = |view: &View| authorities(view).is_none_or(|wanted| is_same_set(&wanted, &trusted));
+        let is_current = |view: &View| authorities(view).is_none_or(|desired| is_same_set(&desired, &trusted));
         if is_current(&self.store.view()) {
             return Ok(());
         }
@@ -147,31 +148,32 @@ impl Renewal {
         if is_current(&view) {
             return Ok(());
         }
-        let Some(wanted) = authorities(&view) else { return Ok(()) };
-        let wanted: Result<Vec<Certificate>, _> = wanted.iter().map(|pem| Certificate::from_pem(pem)).collect();
-        let mut wanted = wanted.map_err(|error| error.to_string())?;
+        let Some(desired) = authorities(&view) else { return Ok(()) };
+        let desired: Result<Vec<Certificate>, _> = desired.iter().map(|pem| Certificate::from_pem(pem)).collect();
+        let mut desired = desired.map_err(|error| error.to_string())?;
         // Keep trusting the issuer of the current certificate until the upcoming renewal. Without it, this node could
         // not restart.
-        let signer = self.credential.current().authority();
-        if !wanted.iter().any(|authority| authority.fingerprint() == signer) {
-            wanted.extend(trusted.iter().filter(|authority| authority.fingerprint() == signer).cloned());
+        let issuer_fingerprint = self.credential.current().ca();
+        if !desired.iter().any(|authority| authority.fingerprint() == issuer_fingerprint) {
+            desired.extend(trusted.iter().filter(|authority| authority.fingerprint() == issuer_fingerprint).cloned());
         }
-        let (this, kept) = (self.clone(), wanted.clone());
-        blocking(move || this.directory()?.trust(&kept).map_err(|error| error.to_string())).await?;
-        self.authorities.replace(&wanted).map_err(|error| error.to_string())?;
-        tracing::info!(authorities = wanted.len(), "updated the trusted CAs from the cluster state");
+        let (this, to_store) = (self.clone(), desired.clone());
+        blocking(move || this.directory()?.trust(&to_store).map_err(|error| error.to_string())).await?;
+        self.authorities.replace(&desired).map_err(|error| error.to_string())?;
+        tracing::info!(authorities = desired.len(), "updated the trusted CAs from the cluster state");
         Ok(())
     }
 
     /// Returns whether the certificate was issued by the current signing CA.
     fn is_from_signing_ca(&self, current: &Credential) -> bool {
         let view = self.store.view();
-        let signing =
+        let signing_ca =
             view.list::<Authority>().next().and_then(|record| Certificate::from_pem(&record.certificate).ok());
-        signing.is_none_or(|signing| signing.fingerprint() == current.authority())
+        signing_ca.is_none_or(|signing_ca| signing_ca.fingerprint() == current.ca())
     }
 
-    /// Writes an audit event. This fails without a leader, but the renewal still stands.
+    /// Writes an audit event on a best-effort basis. The write fails without a leader, which does not affect the
+    /// renewal.
     async fn audit(&self) {
         let view = self.store.view();
         let Some(node) = view.get::<Node>(&self.node.to_string()) else { return };
@@ -198,26 +200,27 @@ impl Renewal {
     /// Creates a CSR with the node's key and no names. The certificate gets the names in the node record, even if the
     /// machine has since been renamed.
     fn request(&self) -> Result<CertificateRequest, String> {
-        let known = self
+        let installed = self
             .directory()?
             .load()
             .map_err(|error| error.to_string())?
             .ok_or("cannot renew the node certificate: no key is installed")?;
-        CertificateRequest::new(&known.key, &RequestNames::default()).map_err(|error| error.to_string())
+        CertificateRequest::new(&installed.key, &RequestNames::default()).map_err(|error| error.to_string())
     }
 
     fn install(&self, certificate: &str) -> Result<(), String> {
         let directory = self.directory()?;
-        let text = |error: &dyn std::error::Error| error.to_string();
-        let known = directory
+        let error_text = |error: &dyn std::error::Error| error.to_string();
+        let installed = directory
             .load()
-            .map_err(|error| text(&error))?
+            .map_err(|error| error_text(&error))?
             .ok_or("cannot renew the node certificate: no certificate is installed")?;
-        let certificate = Certificate::from_pem(certificate).map_err(|error| text(&error))?;
+        let certificate = Certificate::from_pem(certificate).map_err(|error| error_text(&error))?;
         let authority =
             self.authorities.issuer(&certificate).ok_or("the new certificate was signed by an untrusted CA")?;
-        let credential = Credential::new(&certificate, &known.key, &authority).map_err(|error| text(&error))?;
-        directory.renew(&certificate).map_err(|error| text(&error))?;
+        let credential =
+            Credential::new(&certificate, &installed.key, &authority).map_err(|error| error_text(&error))?;
+        directory.renew(&certificate).map_err(|error| error_text(&error))?;
         self.credential.replace(credential);
         Ok(())
     }
@@ -232,8 +235,8 @@ fn authorities(view: &View) -> Option<Vec<String>> {
     view.list::<Authority>().next().map(|record| record.trusted().map(str::to_owned).collect())
 }
 
-fn is_same_set(wanted: &[String], trusted: &[Certificate]) -> bool {
-    wanted.len() == trusted.len() && trusted.iter().all(|certificate| wanted.contains(&certificate.to_pem()))
+fn is_same_set(desired: &[String], trusted: &[Certificate]) -> bool {
+    desired.len() == trusted.len() && trusted.iter().all(|certificate| desired.contains(&certificate.to_pem()))
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {

@@ -1,4 +1,5 @@
-//! Starts a new incarnation of a cluster on one node, from a backup or from the node's own state.
+//! Starts a new incarnation of a cluster on one node, from a backup or from the node's own state. An incarnation is one
+//! generation of a cluster: each restore or recovery begins a new one.
 //!
 //! This implements `jaco restore` and `jaco cluster recover`. Both work on a data directory whose daemon is stopped.
 //! [`begin_incarnation`] computes the new state, [`FirstNode`] writes the node's files, and [`Staging`] moves
@@ -23,7 +24,7 @@ mod staging;
 
 pub use dry_run::dry_run_restore;
 pub use from_backup::{Restore, precheck_empty, precheck_not_in_use};
-pub use new_incarnation::{FoundRepository, decrypt_data_keys};
+pub use new_incarnation::{SourceRepository, decrypt_data_keys};
 pub use recover::{Recovered, Recovery};
 pub use staging::Staging;
 

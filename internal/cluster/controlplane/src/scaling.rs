@@ -24,7 +24,7 @@ const STALE_INTERVALS: u64 = 3;
 /// The body of the loop.
 pub(crate) struct ScalingPass {
     store: Arc<dyn Store>,
-    table: SessionTable,
+    session_table: SessionTable,
     /// The term to which the autoscaler's and rebalancer's state belongs.
     term: u64,
     autoscaler: Autoscaler,
@@ -32,8 +32,14 @@ pub(crate) struct ScalingPass {
 }
 
 impl ScalingPass {
-    pub(crate) fn new(store: Arc<dyn Store>, table: SessionTable) -> Self {
-        ScalingPass { store, table, term: 0, autoscaler: Autoscaler::default(), rebalancer: Rebalancer::default() }
+    pub(crate) fn new(store: Arc<dyn Store>, session_table: SessionTable) -> Self {
+        ScalingPass {
+            store,
+            session_table,
+            term: 0,
+            autoscaler: Autoscaler::default(),
+            rebalancer: Rebalancer::default(),
+        }
     }
 }
 
@@ -46,8 +52,8 @@ impl LoopBody for ScalingPass {
             (self.autoscaler, self.rebalancer) = Default::default();
         }
         let view = self.store.view();
-        let now = self.table.now();
-        let usage = usage(&view, self.table.reports(), now);
+        let now = self.session_table.now();
+        let usage = usage(&view, self.session_table.reports(), now);
         let mut transactions = self.autoscaler.pass(&view, term, now, &usage);
         transactions.extend(self.rebalancer.pass(&view, term, now, &usage));
         transactions.extend(record_error_rate_increases(&view, term, &usage));
@@ -66,25 +72,25 @@ fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> U
     let mut usage = Usage::default();
     for (node, report) in reports {
         let stale_after = Duration::from_millis(report.hello.pressure_interval_ms.saturating_mul(STALE_INTERVALS));
-        let fresh = report.utilization.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
-        usage.nodes.extend(fresh.map(|(cpu, memory, _)| (node, Utilization { cpu, memory })));
+        let fresh_sample = report.utilization.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
+        usage.nodes.extend(fresh_sample.map(|(cpu, memory, _)| (node, Utilization { cpu, memory })));
         if now.saturating_sub(report.last_seen) >= UNREACHABLE_TIMEOUT {
             continue;
         }
         let Some(demand) = report.demand else { continue };
-        for (id, used) in demand.replicas {
-            let own = view.get::<ReplicaDesired>(&id).filter(|replica| replica.node == node);
-            usage.replicas.extend(own.map(|replica| {
-                (replica.id.clone(), ReplicaUsage { nano_cpus: used.nano_cpus, memory: used.memory_bytes })
+        for (id, measured) in demand.replicas {
+            let local_replica = view.get::<ReplicaDesired>(&id).filter(|replica| replica.node == node);
+            usage.replicas.extend(local_replica.map(|replica| {
+                (replica.id.clone(), ReplicaUsage { nano_cpus: measured.nano_cpus, memory: measured.memory_bytes })
             }));
         }
-        for (name, counted) in demand.routes {
+        for (name, counts) in demand.routes {
             let deployment =
                 view.get::<Route>(&name).and_then(|route| view.get::<Deployment>(route.deployment.as_str()));
-            if deployment.is_some_and(|deployment| deployment.attempt == counted.attempt) {
+            if deployment.is_some_and(|deployment| deployment.attempt == counts.attempt) {
                 let sum = usage.responses.entry(name).or_default();
-                sum.before.add(counted.answers_before, counted.errors_before);
-                sum.since.add(counted.answers, counted.errors);
+                sum.before.add(counts.answers_before, counts.errors_before);
+                sum.since.add(counts.answers, counts.errors);
             }
         }
         for (service, requests) in demand.services {

@@ -9,7 +9,7 @@ use crate::error::Step;
 /// A command for the scheduler.
 #[derive(Debug, Clone)]
 pub enum SchedulerCommand {
-    /// See [`intent::command_rollouts`].
+    /// See [`intent::run_rollout_command`].
     Rollout(DeploymentName, Option<ServiceName>, RolloutCommand),
     /// See [`intent::run_job`].
     RunJob(DeploymentName, ServiceName),
@@ -22,35 +22,35 @@ impl SchedulerCommand {
     pub async fn commit(
         &self,
         store: &dyn Store,
-        by: &Requester,
-        request: Option<RequestId>,
+        requester: &Requester,
+        request_id: Option<RequestId>,
         now_ms: u64,
     ) -> Result<Commit, UserError> {
         let plan = |view: &View| {
             let mut transaction = match self {
                 SchedulerCommand::Rollout(deployment, service, command) => {
-                    intent::command_rollouts(view, deployment, service.as_ref(), *command, by)
+                    intent::run_rollout_command(view, deployment, service.as_ref(), *command, requester)
                 }
-                SchedulerCommand::RunJob(deployment, job) => intent::run_job(view, deployment, job, by, now_ms),
-                SchedulerCommand::Cordon(hostname) => intent::cordon(view, hostname, &by.identity),
+                SchedulerCommand::RunJob(deployment, job) => intent::run_job(view, deployment, job, requester, now_ms),
+                SchedulerCommand::Cordon(hostname) => intent::cordon(view, hostname, &requester.identity),
             }?;
-            transaction.request_id = request;
+            transaction.request_id = request_id;
             Ok(Some(transaction))
         };
-        commit_once(store, request, plan).await
+        commit_once(store, request_id, plan).await
     }
 }
 
 /// Proposes the transaction that `plan` computes, retrying until it is committed or permanently rejected.
 pub(crate) async fn commit_once(
     store: &dyn Store,
-    request: Option<RequestId>,
+    request_id: Option<RequestId>,
     plan: impl Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,
 ) -> Result<Commit, UserError> {
     match update(store, Retry::default(), plan).await {
         Ok(commit) => commit.ok_or_else(|| Step::Propose.failed("the plan produced no transaction").into()),
         // Planning may have failed because the request was already committed. In that case, return that commit.
-        Err(UpdateError::Plan(rejection)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(rejection),
+        Err(UpdateError::Plan(rejection)) => request_id.and_then(|id| store.view().commit_of(&id)).ok_or(rejection),
         Err(error) => Err(error.into_user_error()),
     }
 }

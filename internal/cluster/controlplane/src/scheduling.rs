@@ -21,7 +21,7 @@ const MAX_PASSES: u32 = 64;
 pub struct Scheduling {
     store: Arc<dyn Store>,
     counters: Arc<Counters>,
-    /// Source of leases and node capacities, which are otherwise unknown.
+    /// Provides leases and node capacities. With `None`, the scheduler plans without them.
     sessions: Option<SessionTable>,
 }
 
@@ -80,19 +80,20 @@ impl Scheduling {
         SchedulingPass { scheduling: self.clone(), planner: Planner::new() }
     }
 
-    /// Commits one transaction of a plan computed from this view and these facts. If it takes a slot from a node, that
-    /// node gets no lease until the transaction commits or fails. If the node received a lease after planning, nothing
-    /// is proposed and the next pass replans. A rejection also leads to replanning and is not an error: it means that a
-    /// precondition found newer state.
+    /// Commits one transaction of a plan computed from `view` and `facts`.
+    ///
+    /// If the transaction takes an exclusive slot from a node, that node gets no lease until the transaction commits or
+    /// fails. If the node received a lease after planning, nothing is proposed and the next pass replans. A failed
+    /// precondition is not an error: the state has changed, and the next pass replans.
     async fn commit(&self, view: &View, facts: &Facts, transaction: Transaction) -> Result<(), SchedulingError> {
-        let taken = handovers(view, &transaction);
-        if let (false, Some(sessions), Some(leases)) = (taken.is_empty(), &self.sessions, &facts.leases)
-            && !sessions.withhold(&taken, leases)
+        let slot_handovers = handovers(view, &transaction);
+        if let (false, Some(sessions), Some(leases)) = (slot_handovers.is_empty(), &self.sessions, &facts.leases)
+            && !sessions.withhold(&slot_handovers, leases)
         {
             return Ok(());
         }
         let committed = commit(&self.store, transaction).await;
-        self.settle(&taken, &committed);
+        self.resume_leases_if_decided(&slot_handovers, &committed);
         let counter =
             if committed.map_err(SchedulingError)? { &self.counters.commits } else { &self.counters.rejections };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -100,7 +101,7 @@ impl Scheduling {
     }
 
     /// Stops withholding leases once the outcome of the proposal is known.
-    fn settle<T>(&self, taken: &[Handover], proposed: &Result<T, ProposeError>) {
+    fn resume_leases_if_decided<T>(&self, slot_handovers: &[Handover], proposed: &Result<T, ProposeError>) {
         let is_decided = match proposed {
             Err(ProposeError::OutcomeUnknown | ProposeError::Stopped) => false,
             Ok(_)
@@ -118,7 +119,7 @@ impl Scheduling {
             ) => true,
         };
         if let (true, Some(sessions)) = (is_decided, &self.sessions) {
-            sessions.stop_withholding(taken);
+            sessions.stop_withholding(slot_handovers);
         }
     }
 
@@ -144,7 +145,7 @@ impl LoopBody for SchedulingPass {
             }
             self.scheduling.counters.passes.fetch_add(1, Ordering::Relaxed);
             let facts = self.scheduling.sessions.as_ref().map(SessionTable::facts).unwrap_or_default();
-            let Plan { transactions, again_at } = self.planner.plan_with(&view, term, &facts);
+            let Plan { transactions, next_pass_at: again_at } = self.planner.plan_with(&view, term, &facts);
             if let Some(at) = again_at {
                 context.run_again_at(Instant::now() + at.saturating_sub(facts.now));
             }

@@ -45,20 +45,22 @@ impl RecordChange {
         &self,
         store: &dyn Store,
         encryption: &Encryption,
-        by: &Requester,
-        request: Option<RequestId>,
+        requester: &Requester,
+        request_id: Option<RequestId>,
         now_ms: u64,
     ) -> Result<(), UserError> {
         let plan = |view: &View| {
-            if request.is_some_and(|request| view.commit_of(&request).is_some()) {
+            if request_id.is_some_and(|request_id| view.commit_of(&request_id).is_some()) {
                 return Ok(None);
             }
             intent::check_projects_level(view)?;
-            let mut transaction = Transaction::new(by.identity.as_str());
+            let mut transaction = Transaction::new(requester.identity.as_str());
             let keyring = encryption.keyring_for(&mut transaction, view)?;
             let mut edit = Edit { transaction, view, keyring, now_ms };
             match self {
-                RecordChange::SetSecret { name, value, must_exist } => edit.set_secret(name, value, *must_exist, by)?,
+                RecordChange::SetSecret { name, value, must_exist } => {
+                    edit.set_secret(name, value, *must_exist, requester)?
+                }
                 RecordChange::RemoveSecret(name) => edit.remove_secret(name)?,
                 RecordChange::Login { registry, username, password } => edit.login(registry, username, password)?,
                 RecordChange::Logout(registry) => edit.logout(registry),
@@ -66,8 +68,8 @@ impl RecordChange {
                     intent::label_node(&mut edit.transaction, view, intent::find_node(view, hostname)?, labels)?
                 }
             }
-            if let Some(request) = request {
-                edit.transaction.request_id(request);
+            if let Some(request_id) = request_id {
+                edit.transaction.request_id(request_id);
             }
             Ok(if edit.transaction.is_empty() { None } else { Some(edit.transaction) })
         };
@@ -88,12 +90,13 @@ impl Edit<'_> {
         name: &SecretName,
         value: &SecretText,
         must_exist: bool,
-        by: &Requester,
+        requester: &Requester,
     ) -> Result<(), UserError> {
         check_size([value])?;
-        // A config can make a container run any command, so its author needs that container's permissions.
-        for spec in users_of_secret(self.view, name) {
-            authorize_host_access(spec, by, &AllowedBinds::of(self.view))?;
+        // A config can make a container run any command, so the requester needs permission for that container's host
+        // access.
+        for spec in specs_using_secret(self.view, name) {
+            authorize_host_access(spec, requester, &AllowedBinds::of(self.view))?;
         }
         match find_secret(self.view, name) {
             Err(missing) if must_exist => return Err(missing),
@@ -113,8 +116,8 @@ impl Edit<'_> {
 
     fn remove_secret(&mut self, name: &SecretName) -> Result<(), UserError> {
         find_secret(self.view, name)?;
-        if let Some(user) = users_of_secret(self.view, name).next() {
-            return Err(SecretError::InUse { secret: name.clone(), user: user.name.clone() }.into());
+        if let Some(spec) = specs_using_secret(self.view, name).next() {
+            return Err(SecretError::InUse { secret: name.clone(), deployment: spec.name.clone() }.into());
         }
         self.transaction.delete::<Secret>(name.as_str()).audit("secret_remove", [("secret", name.as_str())]);
         Ok(())
@@ -147,7 +150,7 @@ impl Edit<'_> {
 }
 
 /// Returns the specs that use a secret and are active or still running. A deployment may have several.
-pub fn users_of_secret<'a>(view: &'a View, name: &SecretName) -> impl Iterator<Item = &'a DeploymentSpec> {
+pub fn specs_using_secret<'a>(view: &'a View, name: &SecretName) -> impl Iterator<Item = &'a DeploymentSpec> {
     let is_in_use = |stored: &&DeploymentRevision| {
         view.get::<Deployment>(stored.deployment.as_str())
             .is_some_and(|deployment| deployment.active_revision == stored.revision)

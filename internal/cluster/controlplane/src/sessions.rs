@@ -1,8 +1,9 @@
-//! Maintains a session between each node and the leader, over which the node sends heartbeats and receives leases.
+//! Maintains a session between each node and the leader, over which the node sends heartbeats and receives leases. A
+//! lease is a time-limited permission to run exclusive replicas, which must never run twice.
 //!
-//! On the leader, a [`SessionTable`] serves the sessions. For the current term, it tracks when it last heard from each
-//! node and when it last granted the node a lease. On every node, including the leader, a [`SessionClient`] maintains
-//! one session with the leader. Heartbeats and leases do not go through Raft.
+//! On the leader, a [`SessionTable`] serves the sessions. For the current term, it tracks each node's last heartbeat
+//! and last lease. On every node, including the leader, a [`SessionClient`] maintains one session with the leader.
+//! Heartbeats and leases do not go through Raft.
 //!
 //! Invariants:
 //! - The leader responds to a heartbeat only after a quorum has confirmed its leadership in the same term, through a
@@ -10,7 +11,7 @@
 //! - A lease starts just before its heartbeat was sent, measured on the node's boot-time clock. A node that does not
 //!   receive the leader's responses gets no lease and counts as unresponsive, even if the leader receives its
 //!   heartbeats.
-//! - A node gets no lease while an exclusive slot is being taken from it.
+//! - A node gets no lease while one of its exclusive slots (the ownership of an exclusive replica) is being revoked.
 //! - The leader's session state is discarded when its term ends.
 
 mod admission;

@@ -36,9 +36,9 @@ pub fn sign_node(
 /// Returns whether a certificate contains every name and address in the node's record.
 pub fn has_names(certificate: &CertificateInfo, node: &Node) -> bool {
     let (names, addresses) = names(node);
-    let has = |name: &Hostname| certificate.names.iter().any(|known| known.eq_ignore_ascii_case(name.as_str()));
-    has(&node.hostname)
-        && names.iter().all(has)
+    let has_name = |name: &Hostname| certificate.names.iter().any(|known| known.eq_ignore_ascii_case(name.as_str()));
+    has_name(&node.hostname)
+        && names.iter().all(has_name)
         && addresses.iter().all(|address| certificate.addresses.contains(address))
 }
 
@@ -66,11 +66,15 @@ pub fn sign_operator(
 
 /// Returns the deduplicated DNS names (other than the hostname) and IP addresses in a node's record.
 fn names(node: &Node) -> (Vec<Hostname>, Vec<IpAddr>) {
-    let host = |text: &str| text.parse::<SocketAddr>().ok().map(|address| address.ip());
-    let own = node.address.parse::<IpAddr>().ok();
+    let ip_of = |text: &str| text.parse::<SocketAddr>().ok().map(|address| address.ip());
+    let node_address = node.address.parse::<IpAddr>().ok();
     let public = node.public_names.iter().filter_map(|name| name.as_str().parse::<IpAddr>().ok());
-    let addresses: BTreeSet<IpAddr> =
-        own.into_iter().chain(host(&node.grpc_address)).chain(host(&node.cluster_address)).chain(public).collect();
+    let addresses: BTreeSet<IpAddr> = node_address
+        .into_iter()
+        .chain(ip_of(&node.grpc_address))
+        .chain(ip_of(&node.cluster_address))
+        .chain(public)
+        .collect();
     let is_address = |name: &PublicName| name.as_str().parse::<IpAddr>().is_ok();
     let names = node.public_names.iter().filter(|name| !is_address(name));
     let names: BTreeSet<Hostname> = names.filter_map(|name| Hostname::new(name.as_str()).ok()).collect();

@@ -63,9 +63,9 @@ impl UpgradeStep {
         }
         let (UpgradeStep::Request { id, .. } | UpgradeStep::Begin { id, .. } | UpgradeStep::Finish { id, .. }) = *self;
         let stored = view.get::<Upgrade>(CLUSTER_KEY);
-        let same = stored.filter(|stored| stored.id == id);
-        let open = stored.filter(|stored| stored.is_open());
-        let new = |node, state| Upgrade {
+        let same_upgrade = stored.filter(|stored| stored.id == id);
+        let in_progress = stored.filter(|stored| stored.is_open());
+        let new_upgrade = |node, state| Upgrade {
             id,
             node,
             state,
@@ -74,28 +74,31 @@ impl UpgradeStep {
             outcome: UpgradeOutcome::default(),
         };
         let mut transaction = checked_transaction(view, identity);
-        match (self, same) {
+        match (self, same_upgrade) {
             (UpgradeStep::Request { .. }, Some(_)) => return Ok(None),
             (UpgradeStep::Request { hostname, url, allow_downgrade, .. }, None) => {
                 check_release_url(url)?;
                 let node = find_node(view, hostname)?.id;
-                ensure_none_open(view, open)?;
-                let upgrade = new(node, UpgradeState::Requested);
+                check_lock_free(view, in_progress)?;
+                let upgrade = new_upgrade(node, UpgradeState::Requested);
                 transaction.put(Upgrade { url: url.clone(), allow_downgrade: *allow_downgrade, ..upgrade });
                 transaction.audit("upgrade_requested", [("hostname", hostname.as_str()), ("url", url)]);
             }
-            (UpgradeStep::Begin { node, .. }, Some(same)) if same.is_open() && same.node == *node => {
-                transaction.put(Upgrade { state: UpgradeState::Running, ..same.clone() });
+            (UpgradeStep::Begin { node, .. }, Some(same_upgrade))
+                if same_upgrade.is_open() && same_upgrade.node == *node =>
+            {
+                transaction.put(Upgrade { state: UpgradeState::Running, ..same_upgrade.clone() });
             }
             (UpgradeStep::Begin { node, .. }, None) => {
                 // A local lock allows only one upgrade process per node, so the process that started the earlier
-                // upgrade must be dead.
-                let is_abandoned = |open: &Upgrade| open.node == *node && open.state != UpgradeState::Requested;
-                ensure_none_open(view, open.filter(|open| !is_abandoned(open)))?;
-                transaction.put(new(*node, UpgradeState::Running));
+                // upgrade must have exited.
+                let is_abandoned =
+                    |in_progress: &Upgrade| in_progress.node == *node && in_progress.state != UpgradeState::Requested;
+                check_lock_free(view, in_progress.filter(|in_progress| !is_abandoned(in_progress)))?;
+                transaction.put(new_upgrade(*node, UpgradeState::Running));
             }
-            (UpgradeStep::Finish { outcome, .. }, Some(same)) if same.is_open() => {
-                finish(&mut transaction, view, same, outcome);
+            (UpgradeStep::Finish { outcome, .. }, Some(same_upgrade)) if same_upgrade.is_open() => {
+                finish(&mut transaction, view, same_upgrade, outcome);
             }
             (UpgradeStep::Finish { .. }, Some(_)) => return Ok(None),
             (UpgradeStep::Begin { .. }, Some(_)) | (UpgradeStep::Finish { .. }, None) => {
@@ -117,9 +120,9 @@ fn hostname(view: &View, upgrade: &Upgrade) -> String {
         .map_or_else(|| "a removed node".to_owned(), |node| node.hostname.to_string())
 }
 
-fn ensure_none_open(view: &View, open: Option<&Upgrade>) -> Result<(), UpgradeError> {
-    let Some(open) = open else { return Ok(()) };
-    Err(UpgradeError::LockHeld { hostname: hostname(view, open) })
+fn check_lock_free(view: &View, in_progress: Option<&Upgrade>) -> Result<(), UpgradeError> {
+    let Some(in_progress) = in_progress else { return Ok(()) };
+    Err(UpgradeError::LockHeld { hostname: hostname(view, in_progress) })
 }
 
 fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome: &UpgradeOutcome) {
@@ -145,7 +148,7 @@ fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome
     });
 }
 
-/// Returns the transaction that fails an upgrade that has timed out in its current state. Pure.
+/// Returns the transaction that marks an upgrade as failed, if the upgrade has timed out in its current state. Pure.
 fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
     let message = match upgrade.state {
         UpgradeState::Requested if waited >= BEGIN_TIMEOUT => {
@@ -204,6 +207,6 @@ pub fn spawn_upgrade_loop(
     start_helper: impl Fn() + Send + Sync + 'static,
 ) {
     let pass = UpgradePass { store: Arc::clone(&store), node, start_helper, seen: None };
-    let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Upgrade);
-    supervisor.spawn_woken_loop(LoopSpec::new(UPGRADES_LOOP, IDLE_INTERVAL), pass, woken);
+    let waker = move |wake| wake_on_changes(Arc::clone(&store), wake, Component::Upgrade);
+    supervisor.spawn_woken_loop(LoopSpec::new(UPGRADES_LOOP, IDLE_INTERVAL), pass, waker);
 }

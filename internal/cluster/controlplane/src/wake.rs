@@ -10,16 +10,16 @@ use jaco_types::Component;
 ///
 /// A leader-only loop ignores changes while its node is a follower, so it must run again when the node becomes the
 /// leader.
-pub async fn wake_on_changes(store: Arc<dyn Store>, wake: Wake, part: Component) {
-    let mut lead_gained = store.leadership_gained();
+pub async fn wake_on_changes(store: Arc<dyn Store>, wake: Wake, component: Component) {
+    let mut leadership_gained = store.leadership_gained();
     let mut watcher = store.watch(WatchFrom::Now);
     loop {
         tokio::select! {
             biased;
-            Ok(()) = lead_gained.changed() => wake.notify(),
+            Ok(()) = leadership_gained.changed() => wake.notify(),
             event = watcher.next() => {
                 let Some(event) = event else { return };
-                if event.wakes(part) {
+                if event.wakes(component) {
                     wake.notify();
                 }
             }

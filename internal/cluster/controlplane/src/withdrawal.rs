@@ -23,8 +23,8 @@ impl PeerRouting {
     /// responded or is unresponsive, or when `timeout` expires.
     pub async fn withdraw(&self, container_id: &str, timeout: Duration) {
         let view = self.store.view();
-        let others = routing_nodes(&view, self.node).into_iter();
-        let withdrawals = join_all(others.map(|node| self.withdraw_on(node, container_id, timeout)));
+        let peers = routing_nodes(&view, self.node).into_iter();
+        let withdrawals = join_all(peers.map(|node| self.withdraw_on(node, container_id, timeout)));
         withdrawals.await;
     }
 
@@ -47,11 +47,11 @@ impl PeerRouting {
 }
 
 /// Returns the other nodes that may send requests to this node's containers. Without a mesh, there are none.
-fn routing_nodes(view: &View, own: NodeId) -> Vec<&Node> {
+fn routing_nodes(view: &View, local_node: NodeId) -> Vec<&Node> {
     if !view.cluster().is_some_and(|cluster| cluster.has_mesh()) {
         return Vec::new();
     }
-    view.list::<Node>().filter(|node| node.id != own).collect()
+    view.list::<Node>().filter(|node| node.id != local_node).collect()
 }
 
 fn is_responsive(view: &View, node: NodeId) -> bool {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use jaco_fs::{AtomicFile, ContentStore, Stored, create_private_directory, disk_space, sha256};
+use jaco_fs::{AtomicFile, ContentStore, StoredBlob, create_private_directory, disk_space, sha256};
 use jaco_types::{BlobId, UserError};
 
 use crate::error::BlobError;
@@ -15,7 +15,7 @@ use crate::error::BlobError;
 /// Blobs are transferred in chunks of this size.
 pub const CHUNK_BYTES: u64 = 512 * 1024;
 /// File extension of an incomplete blob.
-const PARTIAL: &str = "part";
+const PARTIAL_EXTENSION: &str = "part";
 const UNUSED_RETENTION: Duration = Duration::from_hours(24);
 const PARTIAL_RETENTION: Duration = Duration::from_hours(1);
 /// An upload that has been idle for this long is deleted if another upload needs its quota.
@@ -30,7 +30,7 @@ const RESERVE_BYTES: u64 = 16 << 20;
 pub struct BlobDisk {
     store: ContentStore,
     /// Held while a new blob is checked against the quota.
-    admitting: Mutex<()>,
+    quota_lock: Mutex<()>,
 }
 
 fn is_partial(path: &Path) -> bool {
@@ -52,7 +52,7 @@ fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
 impl BlobDisk {
     /// Creates a handle for the blobs in this data directory.
     pub fn new(data_dir: &Path) -> Self {
-        BlobDisk { store: ContentStore(data_dir.join("blobs")), admitting: Mutex::default() }
+        BlobDisk { store: ContentStore(data_dir.join("blobs")), quota_lock: Mutex::default() }
     }
 
     fn path(&self, blob: &BlobId) -> PathBuf {
@@ -60,10 +60,10 @@ impl BlobDisk {
     }
 
     fn partial_path(&self, blob: &BlobId) -> PathBuf {
-        self.path(blob).with_extension(PARTIAL)
+        self.path(blob).with_extension(PARTIAL_EXTENSION)
     }
 
-    fn files(&self) -> impl Iterator<Item = Stored<BlobId>> {
+    fn files(&self) -> impl Iterator<Item = StoredBlob<BlobId>> {
         self.store.list(|name| BlobId::new(name.file_stem()?.to_str()?).ok()).into_iter().flatten().flatten()
     }
 
@@ -102,8 +102,8 @@ impl BlobDisk {
         Ok(chunk)
     }
 
-    /// Appends a chunk if it is the next one, and returns the offset to continue at. When that equals the blob's size,
-    /// the blob is verified and on disk.
+    /// Appends a chunk if it is the next one, and returns the offset to continue at. When the returned offset equals
+    /// the blob's size, the blob is verified and on disk.
     pub fn write(&self, blob: &BlobId, offset: u64, chunk: &[u8], quota: u64) -> Result<u64, UserError> {
         Ok(self.store_chunk(blob, offset, chunk, quota)?)
     }
@@ -149,7 +149,7 @@ impl BlobDisk {
     }
 
     fn remove_idle_partials(&self) {
-        for Stored { path, used_at, .. } in self.files() {
+        for StoredBlob { path, used_at, .. } in self.files() {
             if is_partial(&path) && used_at.elapsed().is_ok_and(|age| age > PARTIAL_IDLE_TIMEOUT) {
                 drop(fs::remove_file(path));
             }
@@ -157,7 +157,7 @@ impl BlobDisk {
     }
 
     fn open_partial(&self, blob: &BlobId, quota: u64) -> Result<File, BlobError> {
-        let _admitting = self.admitting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _quota_guard = self.quota_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let partial = self.partial_path(blob);
         if !partial.exists() {
             self.check_quota(blob, quota)?;
@@ -168,13 +168,13 @@ impl BlobDisk {
 
     /// Checks that a new blob fits in the quota, deleting idle uploads if necessary.
     fn check_quota(&self, blob: &BlobId, quota_bytes: u64) -> Result<(), BlobError> {
-        let fits_beside = |used_bytes: u64| used_bytes.saturating_add(counted_bytes(blob)) <= quota_bytes;
-        if !fits_beside(self.used_bytes()) {
+        let fits_in_quota = |used_bytes: u64| used_bytes.saturating_add(counted_bytes(blob)) <= quota_bytes;
+        if !fits_in_quota(self.used_bytes()) {
             self.remove_idle_partials();
         }
         let used_bytes = self.used_bytes();
-        if !fits_beside(used_bytes) {
-            return Err(BlobError::OverQuota { used_bytes, wanted_bytes: blob.bytes(), quota_bytes });
+        if !fits_in_quota(used_bytes) {
+            return Err(BlobError::OverQuota { used_bytes, requested_bytes: blob.bytes(), quota_bytes });
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ impl BlobDisk {
     /// Deletes abandoned uploads, and blobs that have been unused for a day. A file's modification time records its
     /// last use.
     pub(crate) fn collect_garbage(&self, used: &BTreeSet<BlobId>, now: SystemTime) -> io::Result<()> {
-        for Stored { digest: blob, path, used_at: last_use, .. } in self.files() {
+        for StoredBlob { digest: blob, path, used_at: last_use, .. } in self.files() {
             let is_in_use = used.contains(&blob) && !is_partial(&path);
             // A future timestamp comes from a wrong clock, and would keep the file until that time.
             let is_from_future = last_use > now;

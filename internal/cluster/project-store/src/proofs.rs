@@ -1,6 +1,6 @@
-//! Tracks which senders have proven that they possess a blob, by uploading all of it.
+//! Tracks proofs of possession: which senders have uploaded a blob in full.
 //!
-//! Knowing a blob's name is enough to mount it. A sender that must not access other users' files therefore uploads
+//! Knowing a blob's name is enough to mount it. A sender without access to other users' files must therefore upload
 //! every byte, even of a blob that already exists. Proofs are kept in memory, so after a restart the sender uploads the
 //! blob again.
 
@@ -48,15 +48,15 @@ impl Proofs {
     }
 
     pub(crate) fn get(&self, sender: &str, blob: &BlobId) -> Proof {
-        let all = self.lock();
-        let found = all.get(sender).into_iter().flatten().find(|(known, _)| known == blob);
+        let by_sender = self.lock();
+        let found = by_sender.get(sender).into_iter().flatten().find(|(blob_id, _)| blob_id == blob);
         found.map(|(_, proof)| proof.clone()).unwrap_or_default()
     }
 
     pub(crate) fn set(&self, sender: &str, blob: &BlobId, proof: Proof) {
-        let mut all = self.lock();
-        let proofs = all.entry(sender.to_owned()).or_default();
-        proofs.retain(|(known, _)| known != blob);
+        let mut by_sender = self.lock();
+        let proofs = by_sender.entry(sender.to_owned()).or_default();
+        proofs.retain(|(blob_id, _)| blob_id != blob);
         proofs.truncate(MAX_BLOBS_PER_SENDER - 1);
         proofs.push_front((blob.clone(), proof));
     }

@@ -32,13 +32,13 @@ pub struct Blobs {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     peers: Arc<dyn BlobPeers>,
-    writing: KeyedLock,
-    fetching: KeyedLock,
-    proving: KeyedLock,
+    write_locks: KeyedLock,
+    fetch_locks: KeyedLock,
+    proof_locks: KeyedLock,
     proofs: Proofs,
 }
 
-fn referenced(view: &View) -> BTreeSet<BlobId> {
+fn referenced_blobs(view: &View) -> BTreeSet<BlobId> {
     view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.blobs()).cloned().collect()
 }
 
@@ -60,9 +60,9 @@ impl Blobs {
             store,
             clock,
             peers,
-            writing: KeyedLock::default(),
-            fetching: KeyedLock::default(),
-            proving: KeyedLock::default(),
+            write_locks: KeyedLock::default(),
+            fetch_locks: KeyedLock::default(),
+            proof_locks: KeyedLock::default(),
             proofs: Proofs::default(),
         }
     }
@@ -93,13 +93,13 @@ impl Blobs {
 
     /// Stores a chunk of an upload; see [`BlobDisk::write`].
     pub async fn write(&self, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, UserError> {
-        Ok(self.write_within(self.quota, blob, offset, chunk).await?)
+        Ok(self.write_with_quota(self.quota, blob, offset, chunk).await?)
     }
 
     /// Like [`Blobs::write`], for a sender that must upload every byte. The responses do not reveal whether this node
     /// already has the blob.
     pub async fn write_as(&self, sender: &str, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, UserError> {
-        let _guard = self.proving.lock(&format!("{blob} {sender}")).await;
+        let _guard = self.proof_locks.lock(&format!("{blob} {sender}")).await;
         let proof = self.proofs.get(sender, blob);
         if proof.is_complete(blob) {
             return self.write(blob, offset, chunk).await;
@@ -125,13 +125,13 @@ impl Blobs {
         let offset = proof.bytes;
         let proof = proof.extended(blob, chunk).ok_or_else(|| BlobError::Mismatch(blob.clone()))?;
         // Another upload may have stopped in the middle of this chunk.
-        let stored = self.write_within(self.quota, blob, offset, Vec::new()).await?;
-        let Some(known) = stored.checked_sub(offset) else {
+        let stored = self.write_with_quota(self.quota, blob, offset, Vec::new()).await?;
+        let Some(bytes_on_disk) = stored.checked_sub(offset) else {
             // Earlier chunks are missing on disk, so the sender must start over.
             return Ok(Proof::default());
         };
-        if let Some(rest) = usize::try_from(known).ok().and_then(|known| chunk.get(known..)) {
-            self.write_within(self.quota, blob, stored, rest.to_vec()).await?;
+        if let Some(rest) = usize::try_from(bytes_on_disk).ok().and_then(|bytes_on_disk| chunk.get(bytes_on_disk..)) {
+            self.write_with_quota(self.quota, blob, stored, rest.to_vec()).await?;
         }
         Ok(proof)
     }
@@ -141,11 +141,11 @@ impl Blobs {
         self.proofs.get(sender, blob).is_complete(blob)
     }
 
-    async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, BlobError> {
-        let guard = self.writing.lock(blob.as_str()).await;
+    async fn write_with_quota(&self, quota: u64, blob: &BlobId, offset: u64, chunk: Vec<u8>) -> Result<u64, BlobError> {
+        let guard = self.write_locks.lock(blob.as_str()).await;
         let blob = blob.clone();
         self.on_disk(move |disk| {
-            let _until_written = guard;
+            let _write_guard = guard;
             disk.store_chunk(&blob, offset, &chunk, quota)
         })
         .await
@@ -166,22 +166,23 @@ impl Blobs {
         Ok(open(blob.clone()).await?)
     }
 
-    /// Ensures that this node has the blobs. `first` is tried before the other nodes.
-    pub async fn fetch(&self, blobs: &[BlobId], first: Option<NodeId>) -> Result<(), UserError> {
+    /// Ensures that this node has the blobs. `preferred_node` is tried before the other nodes.
+    pub async fn fetch(&self, blobs: &[BlobId], preferred_node: Option<NodeId>) -> Result<(), UserError> {
         for blob in self.missing(blobs).await? {
-            self.fetch_one(&blob, first, self.quota).await?;
+            self.fetch_one(&blob, preferred_node, self.quota).await?;
         }
         Ok(())
     }
 
-    async fn fetch_one(&self, blob: &BlobId, first: Option<NodeId>, quota: u64) -> Result<(), BlobError> {
-        let _guard = self.fetching.lock(blob.as_str()).await;
+    async fn fetch_one(&self, blob: &BlobId, preferred_node: Option<NodeId>, quota: u64) -> Result<(), BlobError> {
+        let _guard = self.fetch_locks.lock(blob.as_str()).await;
         let view = self.store.view();
         let is_unresponsive = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_unresponsive);
-        let mut others: Vec<&Node> = view.list::<Node>().filter(|node| node.id != self.node).collect();
+        let mut other_nodes: Vec<&Node> = view.list::<Node>().filter(|node| node.id != self.node).collect();
         // Each node uses a different order, to spread the load.
-        others.sort_by_key(|node| (Some(node.id) != first, is_unresponsive(node), node.id.0 ^ self.node.0));
-        for node in others {
+        other_nodes
+            .sort_by_key(|node| (Some(node.id) != preferred_node, is_unresponsive(node), node.id.0 ^ self.node.0));
+        for node in other_nodes {
             match self.fetch_from(node, blob, quota).await {
                 // The partial file from an earlier attempt may have been corrupt, for example after a power failure.
                 Err(BlobError::Mismatch(_)) => drop(self.fetch_from(node, blob, quota).await),
@@ -193,13 +194,13 @@ impl Blobs {
 
     /// Fetches as much as the other node provides. Returns only errors from this node's disk.
     async fn fetch_from(&self, node: &Node, blob: &BlobId, quota: u64) -> Result<(), BlobError> {
-        let mut offset = self.write_within(quota, blob, 0, Vec::new()).await?;
+        let mut offset = self.write_with_quota(quota, blob, 0, Vec::new()).await?;
         while offset < blob.bytes() {
             let Ok(chunk) = self.peers.read(node, blob, offset).await else { break };
             if chunk.is_empty() {
                 break;
             }
-            offset = self.write_within(quota, blob, offset, chunk).await?;
+            offset = self.write_with_quota(quota, blob, offset, chunk).await?;
         }
         Ok(())
     }
@@ -211,9 +212,9 @@ impl Blobs {
         }
         self.fetch(blobs, None).await?;
         let view = self.store.view();
-        let others = view.list::<Node>().filter(|node| node.id != self.node);
+        let other_nodes = view.list::<Node>().filter(|node| node.id != self.node);
         let mut requests: FuturesUnordered<_> =
-            others.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
+            other_nodes.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
         let mut copies = 1;
         let needed = view.count::<Node>() / 2 + 1;
         let mut errors = Vec::new();
@@ -228,7 +229,7 @@ impl Blobs {
     }
 
     /// Fetches all revisions' blobs that are missing on this node. An unavailable blob is an error only if an active
-    /// revision needs it, because backups omit the blobs of older revisions.
+    /// revision needs it: backups omit the blobs of older revisions, so a restored cluster lacks them.
     pub async fn fetch_missing(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut result = Ok(());
@@ -237,7 +238,7 @@ impl Blobs {
                 .filter_map(|deployment| view.active_spec(&deployment.name))
                 .any(|spec| spec.blobs().contains(blob))
         };
-        for blob in referenced(&view) {
+        for blob in referenced_blobs(&view) {
             if !self.disk.has(&blob)
                 && let Err(error) = self.fetch_one(&blob, None, u64::MAX).await
                 && is_active(&blob)
@@ -254,7 +255,7 @@ impl Blobs {
             return Ok(());
         }
         let Ok(view) = self.store.linearizable_view().await else { return Ok(()) };
-        let used = referenced(&view);
+        let used = referenced_blobs(&view);
         let now = self.now();
         Ok(self.on_disk(move |disk| Ok(disk.collect_garbage(&used, now)?)).await?)
     }

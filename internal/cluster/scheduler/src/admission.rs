@@ -48,49 +48,52 @@ pub(crate) fn excluded<'a>(
         let outdated = copies.iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy)));
         excluded.extend(outdated.map(|copy| (copy.node, Exclusion::OutdatedCopy(spec.volume_source(key)))));
     }
-    let unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
-    let mut unfit = Excluded::from_iter(unfit.map(|node| (node.id, Exclusion::Architecture)));
+    let ineligible = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
+    let mut ineligible = Excluded::from_iter(ineligible.map(|node| (node.id, Exclusion::Architecture)));
     if let Some(preview) = view.preview(&spec.name) {
         let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
-        unfit.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
+        ineligible.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
     }
     if paths.is_empty() && service.node_rules.constraints.is_empty() {
-        excluded.extend(unfit);
+        excluded.extend(ineligible);
         return excluded;
     }
     // A node that runs an older version has no `HostPaths` record. Assume that the path exists there.
-    let has =
-        |node: NodeId, path: &str| view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |known| known.has(path));
-    let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));
+    let path_exists = |node: NodeId, path: &str| {
+        view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |host_paths| host_paths.has(path))
+    };
+    let is_check_pending = cluster.eligible().any(|node| paths.iter().any(|path| path_exists(node.id, path).is_none()));
     let exclusion = |node: &Node| {
-        let is_missing =
-            |path: &&&String| has(node.id, path) == Some(false) && !may_create_path(view, spec, service, node.id, path);
+        let is_missing = |path: &&&String| {
+            path_exists(node.id, path) == Some(false) && !may_create_path(view, spec, service, node.id, path)
+        };
         let missing = paths.iter().find(is_missing).map(|path| Exclusion::MissingPath(path));
         service
             .node_rules
             .unmet_by(node)
             .map(Exclusion::Constraint)
             .or(missing)
-            .or(is_undecided.then_some(Exclusion::PathCheckPending))
+            .or(is_check_pending.then_some(Exclusion::PathCheckPending))
     };
     excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
-    excluded.extend(unfit);
+    excluded.extend(ineligible);
     excluded
 }
 
 /// Whether a node may create a missing host path. This is allowed only on first use, because a path that is missing
 /// later may be an unmounted disk or the data of a lost node.
 fn may_create_path(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
-    let lacks_path =
-        |node: &Node| view.get::<HostPaths>(&node.id.to_string()).is_some_and(|known| known.has(path) == Some(false));
-    let is_nowhere = || {
+    let lacks_path = |node: &Node| {
+        view.get::<HostPaths>(&node.id.to_string()).is_some_and(|host_paths| host_paths.has(path) == Some(false))
+    };
+    let is_missing_everywhere = || {
         !view.copies_of(&VolumeCopy::name_of_host_path(path)).any(|copy| copy.is_written)
             && view.list::<Node>().all(lacks_path)
     };
     // With several named hosts, each host has its own path.
     spec.paths_to_make.contains(path)
         && view.is_first_use(path, service, node)
-        && (matches!(service.placement, Placement::Hosts(_)) || is_nowhere())
+        && (matches!(service.placement, Placement::Hosts(_)) || is_missing_everywhere())
 }
 
 impl Exclusion<'_> {

@@ -13,7 +13,7 @@ use jaco_types::{
 
 use crate::admission::Excluded;
 use crate::cluster::{Availability, Cluster, may_reschedule};
-use crate::data::{engine_name, follows_paths};
+use crate::data::{engine_name, is_bound_by_paths};
 use crate::dependencies::colocated_services;
 use crate::resources::Reservation;
 
@@ -49,20 +49,24 @@ impl<'a> SharedNodes<'a> {
             return SharedNodes::default();
         }
         let current = current_nodes(spec, &groups, cluster, existing, data);
-        let mut services_of: BTreeMap<&ServiceName, Vec<(&'a ServiceName, &'a ServiceSpec)>> = BTreeMap::new();
+        let mut services_by_group: BTreeMap<&ServiceName, Vec<(&'a ServiceName, &'a ServiceSpec)>> = BTreeMap::new();
         for (name, group) in &groups {
-            services_of.entry(group).or_default().extend(spec.services.get(*name).map(|service| (*name, service)));
+            services_by_group
+                .entry(group)
+                .or_default()
+                .extend(spec.services.get(*name).map(|service| (*name, service)));
         }
         let mut chosen = BTreeMap::new();
-        for (group, services) in services_of {
+        for (group, services) in services_by_group {
             let node = current.get(group).copied().or_else(|| pinned_node(&services, cluster));
             let Some(node) = node.or_else(|| least_loaded_node(&services, cluster, excluded)) else { continue };
             let is_active = cluster.availability(node) == Availability::Active;
             // A service with `reschedule: always` runs apart from the others instead of waiting for their node.
-            let waits = |service: &ServiceSpec| {
+            let waits_for_node = |service: &ServiceSpec| {
                 is_active || service.reschedule != Reschedule::Always || has_fixed_subnet(spec, service)
             };
-            let bound = services.into_iter().filter(|(_, service)| service.placement.is_free() && waits(service));
+            let bound =
+                services.into_iter().filter(|(_, service)| service.placement.is_automatic() && waits_for_node(service));
             chosen.extend(bound.map(|(name, _)| (name, node)));
         }
         SharedNodes(chosen)
@@ -78,18 +82,18 @@ impl<'a> SharedNodes<'a> {
             return;
         }
         let groups = groups(spec, cluster.has_mesh);
-        let mut of_group: BTreeMap<&ServiceName, Excluded<'a>> = BTreeMap::new();
+        let mut group_exclusions: BTreeMap<&ServiceName, Excluded<'a>> = BTreeMap::new();
         for (name, group) in &groups {
-            of_group.entry(group).or_default().extend(excluded.get(name).into_iter().flatten());
+            group_exclusions.entry(group).or_default().extend(excluded.get(name).into_iter().flatten());
         }
         for (name, group) in groups {
-            excluded.insert(name, of_group.get(group).cloned().unwrap_or_default());
+            excluded.insert(name, group_exclusions.get(group).cloned().unwrap_or_default());
         }
         for name in crate::dependencies::planning_order(spec).into_iter().rev() {
             let own = excluded.get(name).cloned().unwrap_or_default();
             for colocated in spec.services.get(name).into_iter().flat_map(colocated_services) {
                 if let Some((colocated, _)) =
-                    spec.services.get_key_value(&colocated).filter(|(_, service)| service.placement.is_free())
+                    spec.services.get_key_value(&colocated).filter(|(_, service)| service.placement.is_automatic())
                 {
                     excluded.entry(colocated).or_default().extend(&own);
                 }
@@ -113,41 +117,41 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
     // Services that share namespaces or use `volumes_from` are co-located replica by replica, on any node. They
     // therefore count as one unit, and only a group of several units needs a common node.
     let units = first_of_group(services().map(|(name, service)| {
-        let companions = colocated_services(service);
-        let companions = companions.iter().filter_map(|name| spec.services.get_key_value(name)).map(|(name, _)| name);
-        (name, companions.chain([name]).map(SharedResource::Containers).collect())
+        let colocated = colocated_services(service);
+        let colocated = colocated.iter().filter_map(|name| spec.services.get_key_value(name)).map(|(name, _)| name);
+        (name, colocated.chain([name]).map(SharedResource::Containers).collect())
     }));
-    let tied_by_paths = services().filter(|(_, service)| follows_paths(service));
-    let written: BTreeSet<&str> = tied_by_paths
+    let bound_by_paths = services().filter(|(_, service)| is_bound_by_paths(service));
+    let written: BTreeSet<&str> = bound_by_paths
         .flat_map(|(_, service)| service.data_paths())
         .filter(|(_, writes)| *writes)
         .map(|(path, _)| path)
         .collect();
     let mut groups = first_of_group(services().map(|(name, service)| {
-        let mut common = BTreeSet::from([SharedResource::Containers(units.get(name).copied().unwrap_or(name))]);
-        common.extend(volumes(spec, service).map(SharedResource::Volume));
-        if follows_paths(service) {
+        let mut resources = BTreeSet::from([SharedResource::Containers(units.get(name).copied().unwrap_or(name))]);
+        resources.extend(volumes(spec, service).map(SharedResource::Volume));
+        if is_bound_by_paths(service) {
             for (own, _) in service.data_paths() {
-                common.extend(
+                resources.extend(
                     written.iter().filter(|path| paths_overlap(own, path)).map(|path| SharedResource::Path(path)),
                 );
             }
         }
         let is_on_one_node =
             |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());
-        common.extend(service.container.networks.keys().filter(is_on_one_node).map(SharedResource::Network));
-        (name, common)
+        resources.extend(service.container.networks.keys().filter(is_on_one_node).map(SharedResource::Network));
+        (name, resources)
     }));
-    let mut units_of: BTreeMap<&ServiceName, BTreeSet<Option<&&ServiceName>>> = BTreeMap::new();
+    let mut units_by_group: BTreeMap<&ServiceName, BTreeSet<Option<&&ServiceName>>> = BTreeMap::new();
     for (name, group) in &groups {
-        units_of.entry(group).or_default().insert(units.get(name));
+        units_by_group.entry(group).or_default().insert(units.get(name));
     }
     // With a fixed subnet, even the replicas of a single service must share a node.
     let fixed: BTreeSet<&ServiceName> = services()
         .filter(|(_, service)| has_fixed_subnet(spec, service))
         .filter_map(|(name, _)| groups.get(name).copied())
         .collect();
-    groups.retain(|_, group| fixed.contains(group) || units_of.get(group).is_some_and(|units| units.len() > 1));
+    groups.retain(|_, group| fixed.contains(group) || units_by_group.get(group).is_some_and(|units| units.len() > 1));
     groups
 }
 
@@ -169,8 +173,8 @@ fn first_of_group<'a>(
 ) -> BTreeMap<&'a ServiceName, &'a ServiceName> {
     let services: BTreeMap<&ServiceName, BTreeSet<SharedResource<'_>>> = services.collect();
     let mut users: BTreeMap<SharedResource<'_>, Vec<&'a ServiceName>> = BTreeMap::new();
-    for (name, common) in &services {
-        for resource in common {
+    for (name, resources) in &services {
+        for resource in resources {
             users.entry(*resource).or_default().push(name);
         }
     }
@@ -215,7 +219,7 @@ fn current_nodes<'a>(
             Availability::Removed => false,
         };
         if stays {
-            let is_bound = must_stay || cluster.keeps_data(service, record) || !service.placement.is_free();
+            let is_bound = must_stay || cluster.is_stateful(service, record) || !service.placement.is_automatic();
             let weight = weights.entry(*group).or_default().entry(record.node).or_default();
             weight.0 += usize::from(is_bound && availability.is_alive());
             weight.1 += usize::from(is_bound);
@@ -231,8 +235,8 @@ fn current_nodes<'a>(
         }
     }
     let heaviest = |nodes: BTreeMap<NodeId, Weight>| {
-        let first_of_equals = |node| std::cmp::Reverse(cluster.position(node));
-        nodes.into_iter().max_by_key(|(node, weight)| (*weight, first_of_equals(*node))).map(|(node, _)| node)
+        let tie_breaker = |node| std::cmp::Reverse(cluster.position(node));
+        nodes.into_iter().max_by_key(|(node, weight)| (*weight, tie_breaker(*node))).map(|(node, _)| node)
     };
     weights.into_iter().filter_map(|(group, nodes)| Some((group, heaviest(nodes)?))).collect()
 }
@@ -261,6 +265,6 @@ fn least_loaded_node(
     // On a tie, `min_by_key` returns the first node, and nodes are sorted by hostname.
     cluster
         .eligible()
-        .min_by_key(|node| (is_excluded(node.id), !node.can_take(&need), node.load.replicas))
+        .min_by_key(|node| (is_excluded(node.id), !node.can_accept(&need), node.load.replicas))
         .map(|node| node.id)
 }

@@ -36,9 +36,9 @@ struct Trend {
 }
 
 impl Trend {
-    fn continued(before: Option<&Trend>, from: u32, to: u32, now: Duration) -> Trend {
-        match before.filter(|before| before.from == from && before.to.cmp(&from) == to.cmp(&from)) {
-            Some(before) => Trend { to: std::cmp::min_by_key(before.to, to, |to| to.abs_diff(from)), ..*before },
+    fn continued(previous: Option<&Trend>, from: u32, to: u32, now: Duration) -> Trend {
+        match previous.filter(|previous| previous.from == from && previous.to.cmp(&from) == to.cmp(&from)) {
+            Some(previous) => Trend { to: std::cmp::min_by_key(previous.to, to, |to| to.abs_diff(from)), ..*previous },
             None => Trend { from, to, since: now },
         }
     }
@@ -61,7 +61,7 @@ impl Autoscaler {
 
     /// Returns the scaling transactions that are due at `now`, which is on the leader's monotonic clock.
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Vec<Transaction> {
-        let before = std::mem::take(&mut self.trends);
+        let previous = std::mem::take(&mut self.trends);
         let mut transactions = Vec::new();
         for deployment in view.list::<Deployment>() {
             let mut due = Vec::new();
@@ -72,7 +72,7 @@ impl Autoscaler {
                 let current = deployment.replicas_of(name, service);
                 let demand = of_preview.unwrap_or_else(|| Demand::of(view, deployment, name, usage));
                 let (wanted, reason) = demand.recommendation(service, settings, current);
-                let trend = Trend::continued(before.get(&key), current, wanted, now);
+                let trend = Trend::continued(previous.get(&key), current, wanted, now);
                 if trend.is_due(settings, now) {
                     due.push((name, trend, reason));
                 }
@@ -107,7 +107,7 @@ struct Demand {
     requests_per_second: f64,
     has_requests: bool,
     /// The count below which the service must not currently scale down, regardless of its load.
-    floor: u32,
+    min_replicas: u32,
 }
 
 impl Demand {
@@ -124,21 +124,21 @@ impl Demand {
             .replicas_of(&deployment.name)
             .filter(|replica| replica.service == *name && replica.role == ReplicaRole::Current)
         {
-            let seen = observed(view, replica);
+            let observation = observed(view, replica);
             match usage.replicas.get(&replica.id) {
                 Some(used) => {
                     (demand.nano_cpus, demand.memory) =
                         (demand.nano_cpus + used.nano_cpus as f64, demand.memory + used.memory as f64)
                 }
                 // A missing measurement does not prove that the replica is idle.
-                None => is_uncertain |= seen.is_none_or(|seen| seen.state != ReplicaState::Failed),
+                None => is_uncertain |= observation.is_none_or(|observation| observation.state != ReplicaState::Failed),
             }
             // Removing the replica would leave the service without the data in its anonymous volumes.
-            if seen.is_some_and(|seen| seen.has_anonymous_volumes) {
-                demand.floor = demand.floor.max(replica.index.number().unwrap_or(0) + 1);
+            if observation.is_some_and(|observation| observation.has_anonymous_volumes) {
+                demand.min_replicas = demand.min_replicas.max(replica.index.number().unwrap_or(0) + 1);
             }
         }
-        Demand { floor: if is_uncertain { u32::MAX } else { demand.floor }, ..demand }
+        Demand { min_replicas: if is_uncertain { u32::MAX } else { demand.min_replicas }, ..demand }
     }
 
     /// Returns the combined demand of a preview, or `None` for any other deployment. A preview's services sleep and
@@ -147,21 +147,21 @@ impl Demand {
         let spec = view.active_spec(&deployment.name).filter(|spec| spec.preview.is_some())?;
         let mut requests = spec.services.keys().filter_map(|name| usage.requests.get(&service_key(&spec.name, name)));
         let has_requests = requests.any(|requests| requests.per_second > 0.0 || requests.in_flight > 0);
-        let has_run = view.of_deployment::<Job>(&spec.name).flat_map(|job| &job.runs).any(|run| run.is_active());
+        let has_active_run = view.of_deployment::<Job>(&spec.name).flat_map(|job| &job.runs).any(|run| run.is_active());
         let is_changing = deployment.status != DeploymentStatus::Active;
-        Some(Demand { has_requests, floor: u32::from(is_changing || has_run), ..Demand::default() })
+        Some(Demand { has_requests, min_replicas: u32::from(is_changing || has_active_run), ..Demand::default() })
     }
 
     /// Returns the recommended replica count for this load, and the reason.
     fn recommendation(&self, service: &ServiceSpec, settings: Autoscale, current: u32) -> (u32, String) {
         let resources = &service.container.resources;
-        let share = |percent: u32, whole: u64| whole as f64 * f64::from(percent) / 100.0;
+        let share = |percent: u32, total: u64| total as f64 * f64::from(percent) / 100.0;
         let targets = [
             ("cpu", self.nano_cpus, settings.cpu.map(|percent| share(percent, resources.expected_nano_cpus()))),
             (
                 "memory",
                 self.memory,
-                settings.memory.zip(resources.expected_memory()).map(|(percent, whole)| share(percent, whole)),
+                settings.memory.zip(resources.expected_memory()).map(|(percent, total)| share(percent, total)),
             ),
             ("requests_per_second", self.requests_per_second, settings.requests_per_second.map(f64::from)),
         ];
@@ -180,6 +180,6 @@ impl Demand {
                 (by_load.max(1), format!("{target} at {:.0}% of its target", exact * 100.0 / f64::from(current.max(1))))
             }
         };
-        (wanted.max(self.floor.min(current)).max(settings.min).min(settings.max), reason)
+        (wanted.max(self.min_replicas.min(current)).max(settings.min).min(settings.max), reason)
     }
 }

@@ -48,7 +48,7 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) eligible: bool,
     availability: Availability,
     /// The operation that an operator requested with `--force`. Stateful replicas do not block it.
-    forced: Option<NodeOperationKind>,
+    forced_operation: Option<NodeOperationKind>,
     pub(crate) state: NodeState,
     pub(crate) is_cordoned: bool,
     /// Whether an operator has requested a drain or removal.
@@ -82,12 +82,12 @@ impl ClusterNode<'_> {
 
     /// Whether rebalancing may target the node. A node that keeps failing is excluded, because its failures are what
     /// keeps its load low.
-    pub(crate) fn is_fit_for_balancing(&self) -> bool {
+    pub(crate) fn is_rebalance_target(&self) -> bool {
         self.is_healthy && self.unstable_until_ms.is_none() && !self.is_held_down
     }
 
     /// Whether the node can accept another replica with these resource requirements.
-    pub(crate) fn can_take(&self, need: &Reservation) -> bool {
+    pub(crate) fn can_accept(&self, need: &Reservation) -> bool {
         self.eligible && self.shortfall(need).is_none()
     }
 
@@ -153,7 +153,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether a replica stores data on its node, either in volumes that its service declares or in its container's
     /// anonymous volumes.
-    pub(crate) fn keeps_data(&self, service: &ServiceSpec, record: &ReplicaDesired) -> bool {
+    pub(crate) fn is_stateful(&self, service: &ServiceSpec, record: &ReplicaDesired) -> bool {
         service.is_stateful() || self.has_anonymous_volumes(record)
     }
 
@@ -161,7 +161,7 @@ impl<'a> Cluster<'a> {
     pub(crate) fn has_anonymous_volumes(&self, record: &ReplicaDesired) -> bool {
         self.view
             .get::<ReplicaObserved>(record.id.as_str())
-            .is_some_and(|seen| seen.has_anonymous_volumes && seen.node == record.node)
+            .is_some_and(|observation| observation.has_anonymous_volumes && observation.node == record.node)
     }
 
     /// Whether an eviction may reschedule a replica off this node without the volumes that its image declares. A volume
@@ -205,18 +205,18 @@ impl<'a> Cluster<'a> {
 
     /// Whether an operator has allowed replicas to leave this node without their data.
     pub(crate) fn is_forced(&self, id: NodeId) -> bool {
-        self.get(id).is_some_and(|node| node.forced.is_some())
+        self.get(id).is_some_and(|node| node.forced_operation.is_some())
     }
 
     /// Whether an operator has chosen to start the node's replicas on empty volumes. Removing a node does not imply
     /// this choice.
     pub(crate) fn abandons_volumes(&self, id: NodeId) -> bool {
-        self.get(id).is_some_and(|node| node.forced == Some(NodeOperationKind::Drain))
+        self.get(id).is_some_and(|node| node.forced_operation == Some(NodeOperationKind::Drain))
     }
 
     /// Whether a node has left the cluster, or is about to leave with its volumes.
     pub(crate) fn is_leaving(&self, id: NodeId) -> bool {
-        self.get(id).is_none_or(|node| node.forced == Some(NodeOperationKind::Remove))
+        self.get(id).is_none_or(|node| node.forced_operation == Some(NodeOperationKind::Remove))
     }
 
     /// Whether a node is down and no operator has requested its removal or a forced drain. Its containers may still be
@@ -262,7 +262,7 @@ fn read_node<'a>(
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     let operation = view.get::<NodeOperation>(&key);
     // After a drain has timed out, no more replicas are rescheduled until an operator requests the drain again.
-    let is_drained = operation.is_some_and(|operation| !operation.timed_out);
+    let is_draining = operation.is_some_and(|operation| !operation.timed_out);
     let availability = match state {
         NodeState::Down => Availability::Down,
         NodeState::Draining => Availability::Draining,
@@ -271,7 +271,7 @@ fn read_node<'a>(
         | NodeState::IsolationUnavailable
         | NodeState::DrainTimeout
         | NodeState::Unreachable => {
-            if is_drained {
+            if is_draining {
                 Availability::Draining
             } else {
                 Availability::Active
@@ -280,18 +280,18 @@ fn read_node<'a>(
     };
     let hold_down = view.cluster().map(|cluster| cluster.node_down_after() * HOLD_DOWN_FACTOR).unwrap_or_default();
     let has_returned_within =
-        |length_ms| status.is_some_and(|status| status.short_silences.has_recovered_within(length_ms, facts.wall_ms));
+        |window_ms| status.is_some_and(|status| status.short_silences.has_recovered_within(window_ms, facts.wall_ms));
     ClusterNode {
         id: node.id,
         hostname: &node.hostname,
         labels: &node.labels,
         eligible: is_schedulable && state == NodeState::Ready && operation.is_none() && !node.cordoned,
         availability,
-        forced: operation.filter(|operation| is_drained && operation.force).map(|operation| operation.kind),
+        forced_operation: operation.filter(|operation| is_draining && operation.force).map(|operation| operation.kind),
         state,
         is_cordoned: node.cordoned,
         has_operation: operation.is_some(),
-        is_abandoned: is_drained
+        is_abandoned: is_draining
             && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unstable_until_ms: status.and_then(|status| status.short_silences.unstable_until_ms(facts.wall_ms)),
@@ -317,6 +317,6 @@ pub(crate) fn may_reschedule(cluster: &Cluster<'_>, spec: &ServiceSpec, record: 
         || match spec.reschedule {
             Reschedule::Always => true,
             Reschedule::Never => false,
-            Reschedule::Auto => !cluster.keeps_data(spec, record),
+            Reschedule::Auto => !cluster.is_stateful(spec, record),
         }
 }

@@ -43,26 +43,27 @@ impl<'a> PlacementConstraints<'a> {
         let mut excluded = BTreeMap::new();
         for (name, service) in &spec.services {
             let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
-            let own = data::nodes_of(view, (spec, name, service), cluster, existing);
-            let mut unfit = admission::excluded(view, cluster, spec, service);
-            if service.keeps_data() && service.placement.is_free() {
-                let is_there = |node: NodeId| {
+            let service_data = data::replica_data(view, (spec, name, service), cluster, existing);
+            let mut service_exclusions = admission::excluded(view, cluster, spec, service);
+            if service.keeps_data() && service.placement.is_automatic() {
+                let is_on_node = |node: NodeId| {
                     existing.iter().any(|record| record.node == node)
-                        || own.values().any(|data| data.node() == Some(node))
+                        || service_data.values().any(|data| data.node() == Some(node))
                 };
-                for node in cluster.nodes().filter(|node| view.awaits_data_acceptance(node.id) && !is_there(node.id)) {
-                    unfit.entry(node.id).or_insert(Exclusion::DataNotAccepted);
+                for node in cluster.nodes().filter(|node| view.awaits_data_acceptance(node.id) && !is_on_node(node.id))
+                {
+                    service_exclusions.entry(node.id).or_insert(Exclusion::DataNotAccepted);
                 }
             }
-            data.insert(name, own);
-            excluded.insert(name, unfit);
+            data.insert(name, service_data);
+            excluded.insert(name, service_exclusions);
         }
         data::bind_colocated(spec, &mut data);
         SharedNodes::share_exclusions(spec, cluster, &mut excluded);
         let shared =
             SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing), &excluded);
         let followed: BTreeSet<ServiceName> = spec.services.values().flat_map(colocated_services).collect();
-        let of_service = |(name, excluded)| {
+        let constraints_of = |(name, excluded)| {
             let data = data.remove(name).unwrap_or_default();
             let has_followers = followed.contains(name);
             let is_awaited = spec.awaits_completion_of(name);
@@ -79,14 +80,14 @@ impl<'a> PlacementConstraints<'a> {
                 },
             )
         };
-        excluded.into_iter().map(of_service).collect()
+        excluded.into_iter().map(constraints_of).collect()
     }
 
     /// Whether a replica can start on another node while it is still running, without being separated from data or a
     /// co-located service.
-    pub(crate) fn is_free(&self, service: &ServiceSpec) -> bool {
-        service.placement.is_free()
-            && service.move_order() == ReplaceOrder::StartFirst
+    pub(crate) fn is_movable(&self, service: &ServiceSpec) -> bool {
+        service.placement.is_automatic()
+            && service.reschedule_order() == ReplaceOrder::StartFirst
             && service.reschedule != Reschedule::Never
             && colocated_services(service).is_empty()
             && !self.has_followers
@@ -96,13 +97,13 @@ impl<'a> PlacementConstraints<'a> {
     }
 
     /// Returns why the replica with this index cannot create a container, if its data is unavailable.
-    pub(crate) fn missing_data(&self, number: u32) -> Option<&String> {
-        self.data.get(&number)?.missing.as_ref()
+    pub(crate) fn missing_data(&self, index: u32) -> Option<&String> {
+        self.data.get(&index)?.missing.as_ref()
     }
 
     /// Returns the only node allowed for the replica with this index, if any, and the reason.
-    pub(crate) fn bound(&self, number: u32) -> Option<(NodeId, BoundBy)> {
-        let data_node = self.data.get(&number).and_then(ReplicaData::node);
+    pub(crate) fn bound_node(&self, index: u32) -> Option<(NodeId, BoundBy)> {
+        let data_node = self.data.get(&index).and_then(ReplicaData::node);
         data_node.map(|node| (node, BoundBy::Data)).or(self.shared_node.map(|node| (node, BoundBy::Services)))
     }
 }

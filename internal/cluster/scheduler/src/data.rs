@@ -25,17 +25,17 @@ use jaco_types::{
     ServiceName, VolumeCopy,
 };
 
-pub(crate) use self::binding::{ReplicaData, ambiguous, nodes_of};
+pub(crate) use self::binding::{ReplicaData, ambiguous_data, replica_data};
 pub use self::data_mounts::renamed_copy_on;
 pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, has_templated_name, renamed_on};
 pub(crate) use self::data_nodes::update::nodes_after;
-pub(crate) use self::data_nodes::{DataNodes, own_key};
+pub(crate) use self::data_nodes::{DataNodes, service_entry_key};
 pub(crate) use self::divergence::diverged;
 pub(crate) use self::locations::{data_locations, is_unassigned, mounts, writers_without_copy};
 pub use self::missing::{lost_data, node_name};
-pub(crate) use self::precedence::{follows_paths, foreign_writers, is_listed};
+pub(crate) use self::precedence::{foreign_writers, is_bound_by_paths, is_in_hosts};
 pub use self::unassigned::unassigned_copy_warning;
-pub(crate) use self::writers::record;
+pub(crate) use self::writers::record_writers;
 use crate::dependencies::{colocated_services, planning_order};
 
 /// Binds each co-located service to the data of its followers, the replicas that share its namespaces or volumes and
@@ -44,19 +44,19 @@ pub(crate) fn bind_colocated<'a>(
     spec: &'a DeploymentSpec,
     data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
 ) {
-    let free =
-        |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| service.placement.is_free());
+    let unpinned =
+        |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| service.placement.is_automatic());
     // Visit followers first, so that their data binds a whole chain of co-located services.
     for name in planning_order(spec).into_iter().rev() {
         let Some(follower) = spec.services.get(name) else { continue };
         let mut bound = Vec::new();
         for (number, data) in data.get(name).into_iter().flatten() {
-            bound.extend(data.written.iter().take(1).chain(&data.of_followers).map(|node| (*number, *node)));
+            bound.extend(data.writable.iter().take(1).chain(&data.follower_nodes).map(|node| (*number, *node)));
         }
-        for (colocated, service) in colocated_services(follower).iter().filter_map(free) {
+        for (colocated, service) in colocated_services(follower).iter().filter_map(unpinned) {
             for (number, node) in &bound {
                 let Some(number) = number.checked_rem(service.replicas) else { continue };
-                data.entry(colocated).or_default().entry(number).or_default().of_followers.insert(*node);
+                data.entry(colocated).or_default().entry(number).or_default().follower_nodes.insert(*node);
             }
         }
     }
@@ -99,12 +99,12 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
                 mount.is_written
                     && data_locations(view, &revision.spec, name, &mount)
                         .range(..replicas)
-                        .any(|(_, home)| home.node == node)
+                        .any(|(_, location)| location.node == node)
             };
-            let is_here =
+            let is_copy_on_node =
                 |(number, copy): (u32, &VolumeCopy)| number < replicas && copy.node == node && copy.is_written;
             let has_data = data_mounts(&revision.spec, service).any(is_on_node)
-                || anonymous::copies_for(view, &revision.spec, name).into_iter().any(is_here);
+                || anonymous::copies_for(view, &revision.spec, name).into_iter().any(is_copy_on_node);
             if service.reschedule != Reschedule::Always && has_data {
                 services.insert(format!("{}/{name}", deployment.name));
             }
@@ -115,19 +115,19 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
 
 /// Whether a replica would stay with its data and wait if this spec's `hosts` excluded its node. Returns `false` if the
 /// spec removes the replica, or if the replica takes over the copies of a removed one.
-pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
+pub fn is_pinned_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
     let Some(service) = spec.services.get(&replica.service) else { return false };
     let Some(number) = replica.index.number().filter(|number| *number < service.replicas) else { return false };
-    let is_kept_by = |mount: DataMount<'_>| {
+    let is_pinned_by = |mount: DataMount<'_>| {
         let mut exchanged = locations::exchanges(view, spec, &replica.service, &mount).into_iter();
         mount.is_written
-            && mount.recorded.is_some_and(|data| data.holds_its_data(spec))
+            && mount.tracked.is_some_and(|data| data.is_self_contained(spec))
             && !exchanged.any(|[(own, _), _]| own == number)
     };
     let has_anonymous = view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_mounted_by(spec, replica));
     view.records_volumes()
         && service.reschedule != Reschedule::Always
-        && (has_anonymous || data_mounts(spec, service).any(is_kept_by))
+        && (has_anonymous || data_mounts(spec, service).any(is_pinned_by))
 }
 
 /// Returns the volume copies with data that a service of this spec would mount, including those from a former service
@@ -145,7 +145,7 @@ pub(crate) fn written_copies<'a>(
 /// With `reschedule: always`, host paths and network shares are the same on all nodes and are omitted.
 pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };
-    let sees_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);
+    let omits_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);
     let is_share = |copy: &VolumeCopy| {
         copy.is_external()
             || spec
@@ -154,6 +154,6 @@ pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
                 .any(|key| !spec.is_self_contained_volume(key) && spec.is_volume_of(key, &copy.volume))
     };
     let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.is_written_by(replica));
-    let copies = copies.filter(|copy| !(sees_shares && is_share(copy)));
+    let copies = copies.filter(|copy| !(omits_shares && is_share(copy)));
     Vec::from_iter(BTreeSet::from_iter(copies.map(VolumeCopy::name)))
 }

@@ -29,10 +29,10 @@ pub(crate) fn all_dependencies<'s>(
     services: &'s BTreeMap<ServiceName, ServiceSpec>,
     name: &'s ServiceName,
 ) -> BTreeSet<&'s ServiceName> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![name]);
-    while let Some(next) = open.pop() {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![name]);
+    while let Some(next) = pending.pop() {
         let direct = services.get(next).into_iter().flat_map(|service| service.depends_on.keys());
-        open.extend(direct.filter(|dependency| found.insert(*dependency)));
+        pending.extend(direct.filter(|dependency| found.insert(*dependency)));
     }
     found
 }
@@ -75,13 +75,13 @@ pub(crate) fn unmet(
     spec: &DeploymentSpec,
     service: &ServiceSpec,
     planned: &BTreeMap<&ServiceName, ServicePlan<'_>>,
-    serves: bool,
+    is_serving: bool,
 ) -> Vec<ServiceName> {
     let mut names = Vec::new();
     for (name, dependency) in service.depends_on.iter().filter(|(_, dependency)| dependency.required) {
         let Some(target) = spec.services.get(name) else { continue };
-        let has_none = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
-        if !has_none && !planned.get(name).is_some_and(|plan| is_met(*dependency, plan, serves)) {
+        let has_no_replicas = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
+        if !has_no_replicas && !planned.get(name).is_some_and(|plan| is_met(*dependency, plan, is_serving)) {
             names.push(name.clone());
         }
     }
@@ -105,39 +105,43 @@ pub(crate) fn still_updating(
     restarting.map(|(name, _)| name).filter(is_open).cloned().collect()
 }
 
-fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool {
+fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, is_serving: bool) -> bool {
     let condition = dependency.condition;
     let meets = |replica: &&PlannedReplica<'_>| {
         if replica.awaits_health {
             // The dependency's health may depend on the waiting service, in which case its verification could never
             // pass.
-            return condition.is_met_before_health() && !(replica.is_verifying && serves);
+            return condition.is_met_before_health() && !(replica.is_verifying && is_serving);
         }
         !replica.is_verifying && replica.state.is_some_and(|state| condition.is_met_by(state))
     };
-    let reached = plan.replicas.iter().filter(|replica| replica.is_current && !replica.node_lost).filter(meets).count();
-    let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
-    plan.is_skipped || (reached > 0 && (condition != DependencyCondition::Completed || reached >= all))
+    let ready_count =
+        plan.replicas.iter().filter(|replica| replica.is_current && !replica.node_lost).filter(meets).count();
+    let required_count = plan.desired_replicas.map_or(plan.replicas.len(), |wanted| wanted as usize);
+    plan.is_skipped
+        || (ready_count > 0 && (condition != DependencyCondition::Completed || ready_count >= required_count))
 }
 
 /// Returns the services that get new containers only because of `depends_on.restart` when `spec` replaces `before`.
 pub(crate) fn to_restart(before: &DeploymentSpec, spec: &DeploymentSpec) -> Vec<ServiceName> {
-    let runs = |service: &ServiceSpec| service.replicas > 0 || service.placement == jaco_types::Placement::Global;
+    let has_replicas =
+        |service: &ServiceSpec| service.replicas > 0 || service.placement == jaco_types::Placement::Global;
     let mut replaced = BTreeSet::new();
-    let mut following = Vec::new();
+    let mut restarted = Vec::new();
     for name in planning_order(spec) {
         let Some((old, new)) = before.services.get(name).zip(spec.services.get(name)) else { continue };
-        if !runs(old) || !runs(new) || new.job.is_some() {
+        if !has_replicas(old) || !has_replicas(new) || new.job.is_some() {
             continue;
         }
         let is_changed = old.hash() != new.hash();
-        let follows = new.depends_on.iter().any(|(other, dependency)| dependency.restart && replaced.contains(other));
-        if is_changed || follows {
+        let restarts_with_dependency =
+            new.depends_on.iter().any(|(other, dependency)| dependency.restart && replaced.contains(other));
+        if is_changed || restarts_with_dependency {
             replaced.insert(name);
         }
-        if follows && !is_changed {
-            following.push(name.clone());
+        if restarts_with_dependency && !is_changed {
+            restarted.push(name.clone());
         }
     }
-    following
+    restarted
 }

@@ -19,7 +19,7 @@ use crate::jobs::{JobsInput, plan_jobs};
 use crate::pass::Pass;
 use crate::resources::Reservation;
 use crate::service::{ServiceInput, observed, plan_service};
-use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
+use crate::service_plan::{Change, CreateBlocker, PlannedReplica, ServicePlan};
 use crate::{data, dependencies, draft, failure, intent, one_shots, status};
 
 /// Number of newest revisions that a deployment keeps even if nothing refers to them.
@@ -30,9 +30,9 @@ const REVISION_HISTORY_LIMIT: usize = 10;
 pub(crate) struct DeploymentPlan {
     pub(crate) transactions: Vec<Transaction>,
     /// Whether work remains that a change to another deployment or node may unblock.
-    pub(crate) open: bool,
+    pub(crate) needs_another_pass: bool,
     /// When a lease expires, on the clock of [`crate::Facts::now`].
-    pub(crate) again_at: Option<Duration>,
+    pub(crate) lease_expires_at: Option<Duration>,
     /// The earliest timer, on the clock of [`crate::Facts::wall_ms`].
     pub(crate) wake_at_ms: Option<u64>,
     /// For a dry run: why replicas cannot be placed, by service.
@@ -108,9 +108,9 @@ impl<'a> DeploymentPlanner<'a> {
         );
         let mut data_changes = Vec::new();
         if pass.view.records_volumes() {
-            data_changes = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
-            data_changes.extend(data::anonymous::leave_behind(pass.view, cluster, spec, &services));
-            data_changes.extend(data::anonymous::forget_unused_files(pass.view, spec));
+            data_changes = data::record_writers(pass.view, cluster, spec, &services, &mut data_nodes);
+            data_changes.extend(data::anonymous::mark_abandoned_copies(pass.view, cluster, spec, &services));
+            data_changes.extend(data::anonymous::delete_unused_file_records(pass.view, spec));
         }
         if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
             data_changes.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
@@ -121,19 +121,21 @@ impl<'a> DeploymentPlanner<'a> {
         let record = self.updated_record(cluster, &services);
         let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
         let mut planned = DeploymentPlan {
-            open: jobs.is_waiting,
+            needs_another_pass: jobs.is_waiting,
             wake_at_ms: jobs.wake_at_ms,
             awaited_jobs,
             ..DeploymentPlan::default()
         };
         for (name, plan) in services {
-            planned.open |= plan.needs_another_pass;
-            planned.again_at = planned.again_at.into_iter().chain(plan.again_at).min();
+            planned.needs_another_pass |= plan.needs_another_pass;
+            planned.lease_expires_at = planned.lease_expires_at.into_iter().chain(plan.lease_expires_at).min();
             planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(plan.wake_at_ms).min();
-            match plan.obstacle {
-                Some(Obstacle::Shortage(shortage)) => drop(planned.unplaced.insert(name.clone(), shortage.nodes)),
-                Some(Obstacle::DataMissing(why)) => drop(planned.unplaced.insert(name.clone(), why)),
-                Some(Obstacle::NameTaken(_)) | None => {}
+            match plan.blocker {
+                Some(CreateBlocker::Unplaceable(placement_failure)) => {
+                    drop(planned.unplaced.insert(name.clone(), placement_failure.nodes))
+                }
+                Some(CreateBlocker::DataMissing(reason)) => drop(planned.unplaced.insert(name.clone(), reason)),
+                Some(CreateBlocker::NameTaken(_)) | None => {}
             }
             changes
                 .extend(plan.rollout.filter(|rollout| pass.view.get(&rollout.key()) != Some(rollout)).map(Change::put));
@@ -150,15 +152,16 @@ impl<'a> DeploymentPlanner<'a> {
         // service may be a renamed database, whose predecessor must be removed first.
         let keeps_until_migrated =
             !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.update);
-        let stays = |record: &ReplicaDesired| {
-            let Some(service) = self.update.before(&record.service) else { return false };
-            let mut added = self.spec.services.iter().filter(|(name, _)| self.update.before(name).is_none());
+        let is_kept = |record: &ReplicaDesired| {
+            let Some(service) = self.update.stable_spec(&record.service) else { return false };
+            let mut added = self.spec.services.iter().filter(|(name, _)| self.update.stable_spec(name).is_none());
             let may_have_successor =
                 service.has_named_data() || added.any(|(_, new)| data::anonymous::write_same_file(service, new));
-            let keeps_for_abort = !may_have_successor && self.update.keeps(cluster, record);
+            let keeps_for_abort = !may_have_successor && self.update.keeps_until_complete(cluster, record);
             keeps_until_migrated || keeps_for_abort
         };
-        let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();
+        let removed: Vec<_> =
+            replicas.iter().filter(|record| is_dropped(&record.service) && !is_kept(record)).collect();
         let mut changes: Vec<Change> = view
             .of_deployment::<Rollout>(&self.spec.name)
             .filter(|rollout| is_dropped(&rollout.service))
@@ -181,14 +184,15 @@ impl<'a> DeploymentPlanner<'a> {
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
             let mut job = self.pre_deploy.awaited_by(name);
-            if job.is_some() && !self.update.changes(name, service) {
+            if job.is_some() && !self.update.is_changed(name, service) {
                 job = None;
             }
-            let own = by_service.get(name).map_or(&[][..], Vec::as_slice);
-            let serves = own.iter().any(|record| {
-                view.get::<ReplicaObserved>(record.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
+            let service_replicas = by_service.get(name).map_or(&[][..], Vec::as_slice);
+            let is_serving = service_replicas.iter().any(|record| {
+                view.get::<ReplicaObserved>(record.id.as_str())
+                    .is_some_and(|observation| observation.state == ReplicaState::Running)
             });
-            let unmet = dependencies::unmet(spec, service, &planned, serves);
+            let unmet = dependencies::unmet(spec, service, &planned, is_serving);
             let must_complete = |name: &ServiceName| {
                 service
                     .depends_on
@@ -196,7 +200,7 @@ impl<'a> DeploymentPlanner<'a> {
                     .is_some_and(|dependency| dependency.condition == DependencyCondition::Completed)
             };
             let awaits_migration = job.is_some() || unmet.iter().any(must_complete);
-            let is_stranded = |name: &&ServiceName| {
+            let is_on_failed_nodes = |name: &&ServiceName| {
                 !must_complete(name) && planned.get(name).is_some_and(dependencies::all_replicas_on_failed_nodes)
             };
             let input = ServiceInput {
@@ -205,9 +209,9 @@ impl<'a> DeploymentPlanner<'a> {
                 deployment,
                 name,
                 spec: service,
-                unmet_on_failed_nodes: Vec::from_iter(unmet.iter().filter(is_stranded).cloned()),
+                unmet_on_failed_nodes: Vec::from_iter(unmet.iter().filter(is_on_failed_nodes).cloned()),
                 unmet: job.cloned().into_iter().chain(unmet).collect(),
-                still_updating: if serves { dependencies::still_updating(service, &planned) } else { Vec::new() },
+                still_updating: if is_serving { dependencies::still_updating(service, &planned) } else { Vec::new() },
                 colocated: dependencies::colocated_services(service)
                     .iter()
                     .filter_map(|colocated| planned.get(colocated))
@@ -215,11 +219,11 @@ impl<'a> DeploymentPlanner<'a> {
                 constraints: constraints.remove(name).unwrap_or_default(),
                 update: &self.update,
                 awaits_migration,
-                takes_over: self.update.takes_over(spec, name, service),
+                takes_over_traffic: self.update.takes_over(spec, name, service),
                 receives_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
                 services: &spec.services,
             };
-            let plan = plan_service(&input, cluster, own);
+            let plan = plan_service(&input, cluster, service_replicas);
             drop(input);
             planned.insert(name, plan);
         }
@@ -235,8 +239,9 @@ impl<'a> DeploymentPlanner<'a> {
                 .values()
                 .any(|service| service.depends_on.get(name).is_some_and(|dependency| dependency.required))
         };
-        let is_changed =
-            |name: &ServiceName| self.spec.services.get(name).is_some_and(|service| self.update.changes(name, service));
+        let is_changed = |name: &ServiceName| {
+            self.spec.services.get(name).is_some_and(|service| self.update.is_changed(name, service))
+        };
         let cannot_start = |replica: &&PlannedReplica<'_>| {
             replica.record.trial.is_none()
                 && matches!(replica.code, Some(ErrorCode::RestartExhausted | ErrorCode::ImagePullFailed))
@@ -250,7 +255,7 @@ impl<'a> DeploymentPlanner<'a> {
             return;
         };
         for rollout in
-            services.values_mut().filter(|plan| !plan.held_for.is_empty()).filter_map(|plan| plan.rollout.as_mut())
+            services.values_mut().filter(|plan| !plan.blocked_by.is_empty()).filter_map(|plan| plan.rollout.as_mut())
         {
             let rolls_back = self
                 .spec
@@ -308,14 +313,16 @@ impl<'a> DeploymentPlanner<'a> {
         let is_failed_repair = |rollout: &Rollout| {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
-        let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
+        let is_pending = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
         let is_in_progress =
-            |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node;
+            |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_pending) || plan.has_no_eligible_node;
         // Replicas that an update scales away are removed only after its revision becomes the last stable revision.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
-            plan.replicas.is_empty() && plan.obstacle.is_none() && (!plan.has_leftovers || plan.wanted == Some(0))
+            plan.replicas.is_empty()
+                && plan.blocker.is_none()
+                && (!plan.has_leftovers || plan.desired_replicas == Some(0))
         };
-        let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::works)
+        let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::is_working)
             || services.values().all(has_nothing_to_run);
         has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_in_progress)
     }
@@ -348,15 +355,15 @@ impl<'a> DeploymentPlanner<'a> {
             Some(deployment.active_revision),
             deployment.previous_revision,
             deployment.outcomes.baseline,
-            deployment.last_other_that_ran(),
+            deployment.previous_working_revision(),
         ];
-        let of_sandboxes =
-            self.pass.view.of_deployment::<jaco_types::Sandbox>(&deployment.name).map(|one| one.revision);
+        let sandbox_revisions =
+            self.pass.view.of_deployment::<jaco_types::Sandbox>(&deployment.name).map(|sandbox| sandbox.revision);
         let needed: BTreeSet<u64> = self
             .existing
             .iter()
             .map(|record| record.revision)
-            .chain(of_sandboxes)
+            .chain(sandbox_revisions)
             .chain(targets.into_iter().flatten())
             .collect();
         let numbers: Vec<u64> = self
@@ -365,8 +372,8 @@ impl<'a> DeploymentPlanner<'a> {
             .of_deployment::<DeploymentRevision>(&deployment.name)
             .map(|revision| revision.revision)
             .collect();
-        let older = numbers.len().saturating_sub(REVISION_HISTORY_LIMIT);
-        numbers.into_iter().take(older).filter(|number| !needed.contains(number)).collect()
+        let excess = numbers.len().saturating_sub(REVISION_HISTORY_LIMIT);
+        numbers.into_iter().take(excess).filter(|number| !needed.contains(number)).collect()
     }
 
     fn transactions(
@@ -384,16 +391,16 @@ impl<'a> DeploymentPlanner<'a> {
         if transactions.len() > 1 {
             return transactions;
         }
-        let mut only = transactions.pop().unwrap_or_else(|| draft::begin(view, *term, name));
+        let mut transaction = transactions.pop().unwrap_or_else(|| draft::begin(view, *term, name));
         for expired in self.expired_revisions() {
-            only.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, expired));
+            transaction.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, expired));
             record.outcomes.ran.retain(|revision| *revision != expired);
             record.outcomes.aborted.remove(&expired);
             record.outcomes.completed.remove(&expired);
         }
         if record != *self.deployment {
-            only.put(record);
+            transaction.put(record);
         }
-        if only.is_empty() { Vec::new() } else { vec![only] }
+        if transaction.is_empty() { Vec::new() } else { vec![transaction] }
     }
 }

@@ -58,16 +58,16 @@ impl<'a> DeploymentUpdate<'a> {
     /// - it reserves resources and has no anonymous volumes;
     /// - its node is not active;
     /// - the update repairs a broken service, and may therefore never complete.
-    pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
-        let is_harmless = |service: &ServiceSpec| {
-            service.overlap_obstacle().is_none()
+    pub(crate) fn keeps_until_complete(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
+        let can_coexist = |service: &ServiceSpec| {
+            service.start_first_blocker().is_none()
                 && service.container.container_name.is_none()
                 && (Reservation::of(service) == Reservation::default() || cluster.has_anonymous_volumes(replica))
         };
         self.can_roll_back()
             && !self.has_open_repair
             && cluster.availability(replica.node) == Availability::Active
-            && self.before(&replica.service).is_some_and(is_harmless)
+            && self.stable_spec(&replica.service).is_some_and(can_coexist)
     }
 
     /// Whether a new service takes over a route or a published port from the last stable revision.
@@ -103,7 +103,9 @@ impl<'a> DeploymentUpdate<'a> {
     /// Returns the reason, if any, why only an operator may roll back from `spec` to the last stable revision.
     pub(crate) fn abort_blocker(&self, view: &View, spec: &DeploymentSpec) -> Option<String> {
         let mut stopped = spec.services.iter().filter(|(_, service)| service.stopped.is_some()).map(|(name, _)| name);
-        if let Some(name) = stopped.find(|name| self.before(name).is_some_and(|before| before.stopped.is_none())) {
+        if let Some(name) =
+            stopped.find(|name| self.stable_spec(name).is_some_and(|stable_spec| stable_spec.stopped.is_none()))
+        {
             return Some(format!("it would start {name}, which was stopped"));
         }
         if self.would_regain_host_access(view) {
@@ -129,14 +131,14 @@ impl<'a> DeploymentUpdate<'a> {
     }
 
     /// Returns the service's spec in the last stable revision.
-    pub(crate) fn before(&self, name: &ServiceName) -> Option<&'a ServiceSpec> {
+    pub(crate) fn stable_spec(&self, name: &ServiceName) -> Option<&'a ServiceSpec> {
         self.last_stable?.services.get(name)
     }
 
     /// Whether the service is new or its container settings changed.
-    pub(crate) fn changes(&self, name: &ServiceName, service: &ServiceSpec) -> bool {
+    pub(crate) fn is_changed(&self, name: &ServiceName, service: &ServiceSpec) -> bool {
         !self.is_last_stable
-            && self.before(name).is_none_or(|before| before.container_hash() != service.container_hash())
+            && self.stable_spec(name).is_none_or(|stable_spec| stable_spec.container_hash() != service.container_hash())
     }
 
     /// Returns the ports that this update newly publishes for an existing service.
@@ -145,8 +147,11 @@ impl<'a> DeploymentUpdate<'a> {
         name: &ServiceName,
         service: &'s ServiceSpec,
     ) -> impl Iterator<Item = &'s PublishedPort> {
-        let before = if self.is_last_stable { None } else { self.before(name) };
-        service.ports.iter().filter(move |port| before.is_some_and(|before| !before.ports.contains(port)))
+        let stable_spec = if self.is_last_stable { None } else { self.stable_spec(name) };
+        service
+            .ports
+            .iter()
+            .filter(move |port| stable_spec.is_some_and(|stable_spec| !stable_spec.ports.contains(port)))
     }
 
     /// Whether the `pre_deploy` jobs must run. A rollback skips them, because old migrations do not support a newer
@@ -161,8 +166,9 @@ impl<'a> DeploymentUpdate<'a> {
 /// Whether the services and the `pre_deploy` jobs of two specs have the same container settings.
 pub(crate) fn have_same_containers(a: &DeploymentSpec, b: &DeploymentSpec) -> bool {
     let [a, b] = [a, b].map(|spec| {
-        let counted = spec.services.iter().filter(|(_, service)| service.job.as_ref().is_none_or(|job| job.pre_deploy));
-        counted.map(|(name, service)| (name, service.container_hash(), service.job.is_some()))
+        let relevant =
+            spec.services.iter().filter(|(_, service)| service.job.as_ref().is_none_or(|job| job.pre_deploy));
+        relevant.map(|(name, service)| (name, service.container_hash(), service.job.is_some()))
     });
     a.eq(b)
 }

@@ -25,7 +25,7 @@ pub fn record_error_rate_increases(view: &View, term: u64, usage: &Usage) -> Vec
     if !view.cluster().is_some_and(ClusterMeta::has_probes) {
         return Vec::new();
     }
-    let mut noted: BTreeMap<String, Rollout> = BTreeMap::new();
+    let mut updated: BTreeMap<String, Rollout> = BTreeMap::new();
     for (name, responses) in &usage.responses {
         let Some(route) = view.get::<Route>(name) else { continue };
         let Some(deployment) = view.get::<Deployment>(route.deployment.as_str()) else { continue };
@@ -39,19 +39,19 @@ pub fn record_error_rate_increases(view: &View, term: u64, usage: &Usage) -> Vec
         {
             continue;
         }
-        let Some(found) = detect_increase(route, deployment, *responses) else { continue };
+        let Some(increase) = detect_increase(route, deployment, *responses) else { continue };
         // The route's own service may be a proxy, so the cause can be any service of the deployment.
         let is_part_of_update = |rollout: &&Rollout| {
             rollout.target_revision == deployment.active_revision && rollout.state != RolloutState::Aborted
         };
         for rollout in view.of_deployment::<Rollout>(&deployment.name).filter(is_part_of_update) {
-            let known = noted.get(&rollout.key()).unwrap_or(rollout).more_errors.as_ref();
-            if known.is_none_or(|known| is_worse(&found, known)) {
-                noted.insert(rollout.key(), Rollout { more_errors: Some(found.clone()), ..rollout.clone() });
+            let recorded = updated.get(&rollout.key()).unwrap_or(rollout).more_errors.as_ref();
+            if recorded.is_none_or(|recorded| is_worse(&increase, recorded)) {
+                updated.insert(rollout.key(), Rollout { more_errors: Some(increase.clone()), ..rollout.clone() });
             }
         }
     }
-    noted.into_values().map(|rollout| transaction(view, term, rollout)).collect()
+    updated.into_values().map(|rollout| transaction(view, term, rollout)).collect()
 }
 
 fn detect_increase(route: &Route, deployment: &Deployment, responses: RouteResponseStats) -> Option<ErrorRateIncrease> {
@@ -70,9 +70,10 @@ fn detect_increase(route: &Route, deployment: &Deployment, responses: RouteRespo
     })
 }
 
-fn is_worse(found: &ErrorRateIncrease, known: &ErrorRateIncrease) -> bool {
-    found.attempt != known.attempt
-        || (found.is_over_limit, found.permille) >= (known.is_over_limit, known.permille + REWRITE_THRESHOLD_PERMILLE)
+fn is_worse(increase: &ErrorRateIncrease, recorded: &ErrorRateIncrease) -> bool {
+    increase.attempt != recorded.attempt
+        || (increase.is_over_limit, increase.permille)
+            >= (recorded.is_over_limit, recorded.permille + REWRITE_THRESHOLD_PERMILLE)
 }
 
 fn transaction(view: &View, term: u64, rollout: Rollout) -> Transaction {
@@ -80,9 +81,9 @@ fn transaction(view: &View, term: u64, rollout: Rollout) -> Transaction {
     let mut transaction = draft::begin(view, term, &rollout.deployment);
     transaction.check_unchanged::<Rollout>(key.clone(), view.version::<Rollout>(&key));
     let is_first = view.get::<Rollout>(&key).is_some_and(|stored| stored.more_errors.is_none());
-    if is_first && let Some(found) = &rollout.more_errors {
+    if is_first && let Some(increase) = &rollout.more_errors {
         let subject = [("deployment", rollout.deployment.to_string()), ("service", rollout.service.to_string())];
-        transaction.audit("rollout_more_errors", subject.into_iter().chain([("reason", found.to_string())]));
+        transaction.audit("rollout_more_errors", subject.into_iter().chain([("reason", increase.to_string())]));
     }
     transaction.put(rollout);
     transaction

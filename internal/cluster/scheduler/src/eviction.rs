@@ -55,8 +55,9 @@ impl Evictions {
         });
         let mut transactions = Vec::from_iter(recovered.map(|status| set_evicted(view, term, status, false)));
         let is_overdue = |status: &&&NodeStatus| {
-            let wait = cluster.node_down_after() * if status.conditions().can_run { 1 } else { ENGINE_TIMEOUT_FACTOR };
-            self.failing_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= wait)
+            let timeout =
+                cluster.node_down_after() * if status.conditions().can_run { 1 } else { ENGINE_TIMEOUT_FACTOR };
+            self.failing_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= timeout)
         };
         if let Some(status) = failing.iter().filter(|status| !status.is_evicted()).find(is_overdue)
             && self

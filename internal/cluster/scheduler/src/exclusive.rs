@@ -27,11 +27,11 @@ pub enum MayStart {
 
 /// Whether `node` may run the replica of this slot. `slot` is `None` if the replica has never had one.
 pub fn may_start(slot: Option<&ExclusiveSlot>, node: NodeId, facts: &Facts) -> MayStart {
-    slot.filter(|slot| slot.owner != node).map_or(MayStart::Now, |slot| free_from(slot, facts))
+    slot.filter(|slot| slot.owner != node).map_or(MayStart::Now, |slot| available_from(slot, facts))
 }
 
 /// Returns when a node other than the slot's owner may run the replica.
-pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
+pub(crate) fn available_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     if slot.released {
         return MayStart::Now;
     }
@@ -43,8 +43,8 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     let Some(leases) = &facts.leases else { return MayStart::WhenReleased };
     let leased_at = leases.leased_at.get(&slot.owner).copied();
     let until = leased_at
-        .map_or(leases.elected, |at| at.max(leases.elected))
-        .saturating_add(leases.terms.wait(slot.stop_within));
+        .map_or(leases.elected_at, |at| at.max(leases.elected_at))
+        .saturating_add(leases.terms.fencing_delay(slot.stop_within));
     if facts.now >= until { MayStart::Now } else { MayStart::NotBefore(until) }
 }
 
@@ -61,7 +61,7 @@ pub struct Assignment<'a> {
     pub is_new: bool,
     /// Whether the node has reported that this container is running and that all earlier containers, which might take
     /// longer to stop, have exited.
-    pub nothing_older_runs: bool,
+    pub older_containers_stopped: bool,
 }
 
 /// Returns the slot to store for an assignment, or `None` if the stored slot is already correct.
@@ -75,15 +75,15 @@ pub struct Assignment<'a> {
 /// version. `stop_within` grows immediately, and shrinks only when no container that needs the longer time can be
 /// running on the node.
 pub fn acquire(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
-    let Assignment { replica, node, stop_within, is_new, nothing_older_runs } = *assignment;
-    if let Some(held) = slot.filter(|slot| slot.owner == node && !slot.released) {
-        let stop_within = match held.stop_within {
-            _ if nothing_older_runs => Some(stop_within),
-            Some(known) => Some(known.max(stop_within)),
+    let Assignment { replica, node, stop_within, is_new, older_containers_stopped } = *assignment;
+    if let Some(owned) = slot.filter(|slot| slot.owner == node && !slot.released) {
+        let stop_within = match owned.stop_within {
+            _ if older_containers_stopped => Some(stop_within),
+            Some(stored) => Some(stored.max(stop_within)),
             None => None,
         };
-        let next = ExclusiveSlot { stop_within, ..held.clone() };
-        return (is_new || next != *held).then_some(next);
+        let next = ExclusiveSlot { stop_within, ..owned.clone() };
+        return (is_new || next != *owned).then_some(next);
     }
     let epoch = slot.map_or(1, |slot| slot.epoch.saturating_add(1)).max(index);
     Some(ExclusiveSlot {

@@ -47,7 +47,7 @@ impl<'a> PlacementSnapshot<'a> {
         Some(PlacementRequest {
             service,
             excluded: &constraints.excluded,
-            bound: constraints.bound(index.number().unwrap_or(0)),
+            bound_node: constraints.bound_node(index.number().unwrap_or(0)),
             counts,
         })
     }
@@ -78,7 +78,7 @@ pub struct Explanation {
     /// The reasons why that node was chosen, as sentences.
     pub reasons: Vec<String>,
     /// Every other node, with the reason why it is ineligible, if any.
-    pub others: Vec<(Hostname, Option<NodeRejection>)>,
+    pub other_nodes: Vec<(Hostname, Option<NodeRejection>)>,
 }
 
 /// Finds a replica that the manifests specify. `deployment/service` selects the service's first unplaced replica, or
@@ -114,12 +114,13 @@ pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
     let not_found = || DeploymentError::NoSuchReplica(target.to_owned());
     let (id, deployment, service, index) = find_replica(view, target).ok_or_else(not_found)?;
     let cluster = Cluster::with_load(view);
-    let survey = PlacementSnapshot::of(view, &cluster, &deployment).ok_or_else(not_found)?;
-    let mut request = survey.request(&service, &index).ok_or_else(not_found)?;
-    request.bound =
-        request.bound.or(survey.colocated(&service, &index).map(|colocated| (colocated.node, BoundBy::Services)));
+    let snapshot = PlacementSnapshot::of(view, &cluster, &deployment).ok_or_else(not_found)?;
+    let mut request = snapshot.request(&service, &index).ok_or_else(not_found)?;
+    request.bound_node = request
+        .bound_node
+        .or(snapshot.colocated(&service, &index).map(|colocated| (colocated.node, BoundBy::Services)));
     let record = view.get::<ReplicaDesired>(id.as_str());
-    let others = cluster.nodes().filter(|node| record.is_none_or(|record| record.node != node.id));
+    let other_nodes = cluster.nodes().filter(|node| record.is_none_or(|record| record.node != node.id));
     Ok(Explanation {
         host: record.map(|record| record.hostname.clone()),
         reasons: record
@@ -127,7 +128,7 @@ pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
             .flat_map(|record| [Some(placement_reason(record, &request)), last_reschedule(view, record)])
             .flatten()
             .collect(),
-        others: others.map(|node| (node.hostname.clone(), request.rejection(&cluster, node))).collect(),
+        other_nodes: other_nodes.map(|node| (node.hostname.clone(), request.rejection(&cluster, node))).collect(),
         replica: id,
         deployment,
         service,
@@ -135,7 +136,7 @@ pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
 }
 
 fn placement_reason(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String {
-    if let Some((_, by)) = request.bound.filter(|(node, _)| *node == record.node) {
+    if let Some((_, by)) = request.bound_node.filter(|(node, _)| *node == record.node) {
         return format!("That is {}.", by.describe());
     }
     match (record.role, &request.service.placement) {
@@ -159,21 +160,22 @@ fn placement_reason(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> 
 
 /// Describes the rescheduling that brought a replica to its node, if the audit log still has the event.
 fn last_reschedule(view: &View, record: &ReplicaDesired) -> Option<String> {
-    let has = |event: &jaco_state::AuditRecord, key: &str, value: &str| {
+    let has_field = |event: &jaco_state::AuditRecord, key: &str, value: &str| {
         event.payload.get(key).is_some_and(|found| found == value)
     };
-    let concerns = |event: &&jaco_state::AuditRecord| match event.event.as_str() {
-        "replica_rescheduled" | "rebalance_moved" => has(event, "replica_id", record.id.as_str()),
-        other => other == "delete" && has(event, "deployment", record.deployment.as_str()),
+    let is_relevant = |event: &&jaco_state::AuditRecord| match event.event.as_str() {
+        "replica_rescheduled" | "rebalance_moved" => has_field(event, "replica_id", record.id.as_str()),
+        other => other == "delete" && has_field(event, "deployment", record.deployment.as_str()),
     };
-    let event = view.audit().rfind(concerns).filter(|event| has(event, "dst", record.hostname.as_str()))?;
-    let left = event.payload.get("left_behind").map(|names| format!(" It left {names} behind.")).unwrap_or_default();
+    let event = view.audit().rfind(is_relevant).filter(|event| has_field(event, "dst", record.hostname.as_str()))?;
+    let left_behind =
+        event.payload.get("left_behind").map(|names| format!(" It left {names} behind.")).unwrap_or_default();
     let reason = match event.payload.get("reason")?.as_str() {
         "levelling" => "spread rebalancing".to_owned(),
         "pressure" => "load rebalancing".to_owned(),
         other => other.replace('_', " "),
     };
-    Some(format!("It was rescheduled from {} ({reason}).{left}", event.payload.get("src")?))
+    Some(format!("It was rescheduled from {} ({reason}).{left_behind}", event.payload.get("src")?))
 }
 
 /// The immediate effects of a change, as predicted by a dry run.
@@ -197,9 +199,9 @@ pub fn plan_dry_run(view: &View, name: &DeploymentName) -> Option<DryRunPlan> {
     let planned = plan_deployment(&pass, &mut Cluster::with_load(view), deployment, &existing);
     let placed = planned.transactions.iter().flat_map(|transaction| &transaction.writes).filter_map(|write| {
         let Write::Put(Entity::ReplicaDesired(replica)) = write else { return None };
-        let is_new_there =
+        let is_new_on_node =
             view.get::<ReplicaDesired>(replica.id.as_str()).is_none_or(|before| before.node != replica.node);
-        (is_new_there && replica.role == ReplicaRole::Current).then(|| (replica.id.clone(), replica.hostname.clone()))
+        (is_new_on_node && replica.role == ReplicaRole::Current).then(|| (replica.id.clone(), replica.hostname.clone()))
     });
     let restarts = |replica: &&&ReplicaDesired| {
         spec.services.get(&replica.service).is_some_and(|service| {
@@ -221,16 +223,16 @@ pub fn unmovable_replicas(view: &View, node: NodeId) -> BTreeMap<ReplicaId, Stri
         return unmovable_replicas;
     }
     let cluster = Cluster::with_load(view);
-    for survey in deployments.into_iter().filter_map(|name| PlacementSnapshot::of(view, &cluster, name)) {
+    for snapshot in deployments.into_iter().filter_map(|name| PlacementSnapshot::of(view, &cluster, name)) {
         // In this order, a service comes after the services that it must be co-located with.
-        for name in planning_order(survey.spec) {
-            for replica in survey.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
-                let colocated = survey
+        for name in planning_order(snapshot.spec) {
+            for replica in snapshot.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
+                let colocated = snapshot
                     .colocated(name, &replica.index)
                     .filter(|colocated| unmovable_replicas.contains_key(&colocated.id));
                 let reason = colocated
                     .map(|colocated| format!("it must be co-located with {}", colocated.id))
-                    .or_else(|| unmovable_reason(&cluster, &survey, replica));
+                    .or_else(|| unmovable_reason(&cluster, &snapshot, replica));
                 unmovable_replicas.extend(reason.map(|reason| (replica.id.clone(), reason)));
             }
         }
@@ -238,11 +240,15 @@ pub fn unmovable_replicas(view: &View, node: NodeId) -> BTreeMap<ReplicaId, Stri
     unmovable_replicas
 }
 
-fn unmovable_reason(cluster: &Cluster<'_>, survey: &PlacementSnapshot<'_>, replica: &ReplicaDesired) -> Option<String> {
-    let request = survey
+fn unmovable_reason(
+    cluster: &Cluster<'_>,
+    snapshot: &PlacementSnapshot<'_>,
+    replica: &ReplicaDesired,
+) -> Option<String> {
+    let request = snapshot
         .request(&replica.service, &replica.index)
         .filter(|request| request.service.placement != Placement::Global)?;
-    let reason = match request.bound.filter(|(node, _)| *node == replica.node) {
+    let reason = match request.bound_node.filter(|(node, _)| *node == replica.node) {
         _ if request.service.reschedule == Reschedule::Never && !cluster.is_forced(replica.node) => {
             "it has `reschedule: never`"
         }

@@ -36,7 +36,7 @@ pub struct Capacity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leases {
     /// When this leader was elected. The previous leader may have granted a lease to any node until then.
-    pub elected: Duration,
+    pub elected_at: Duration,
     /// When this leader last granted a lease to each node. Must include every node that received one in this term, even
     /// removed nodes.
     pub leased_at: BTreeMap<NodeId, Duration>,
@@ -68,7 +68,7 @@ impl LeaseTerms {
     ///
     /// G is `stop_within`, capped at the maximum G. If `stop_within` is unknown, G is the maximum. The extra 1% allows
     /// for clock drift.
-    pub fn wait(&self, stop_within: Option<Duration>) -> Duration {
+    pub fn fencing_delay(&self, stop_within: Option<Duration>) -> Duration {
         let grace = stop_within.map_or(self.grace, |stop_within| stop_within.min(self.grace));
         let sum = self.lease.saturating_add(grace);
         sum.saturating_add(sum / 100).saturating_add(Duration::from_nanos(100)).saturating_add(Duration::from_secs(1))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    ErrorCode, INTERRUPTED_DETAIL, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports,
+    ErrorCode, INTERRUPTED_DETAIL, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, parse_unavailable_ports,
 };
 
 /// Maximum number of characters copied from a node's message.
@@ -39,9 +39,9 @@ pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
     Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }
 }
 
-pub(crate) fn of_error_rate(found: &jaco_types::ErrorRateIncrease) -> Failure {
-    let details = [("route".to_owned(), found.route.clone())].into();
-    Failure { reason: format!("{found}, which exceeds its `max_5xx`"), details }
+pub(crate) fn of_error_rate(increase: &jaco_types::ErrorRateIncrease) -> Failure {
+    let details = [("route".to_owned(), increase.route.clone())].into();
+    Failure { reason: format!("{increase}, which exceeds its `max_5xx`"), details }
 }
 
 /// Returns a failure if no node can open a published port.
@@ -50,7 +50,7 @@ pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
         status
             .details
             .get(PORTS_DETAIL)
-            .is_some_and(|text| read_unavailable_ports(text).contains_key(&(port.protocol, port.host_port)))
+            .is_some_and(|text| parse_unavailable_ports(text).contains_key(&(port.protocol, port.host_port)))
     };
     let mut responsive = view.list::<NodeStatus>().filter(|status| !status.is_unresponsive()).peekable();
     (responsive.peek().is_some() && responsive.all(is_taken)).then(|| Failure {

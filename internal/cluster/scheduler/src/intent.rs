@@ -42,31 +42,34 @@ pub use access::{InitialCredentials, NewToken, add_initial_credentials, issue_to
 pub use adjust_spec::{drop_unsupported_restarts, protect_used_paths};
 pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
-pub use data_images::{Configs, ImageChange, changed_images, image_changes};
+pub use data_images::{ImageChange, ImageConfigs, changed_images, image_changes};
 pub use delete::{Deleted, delete};
 pub use exec::authorize_exec;
-pub use host_access::{Admitted, AllowedBinds, authorize_host_access};
+pub use host_access::{AdmittedService, AllowedBinds, authorize_host_access};
 pub use init::init;
-pub use joins::{Admission, Joining, MAX_JOIN_TOKEN_TTL, admit, issue_join_token, join};
+pub use joins::{Admission, JoiningNode, MAX_JOIN_TOKEN_TTL, admit, issue_join_token, join};
 pub use lost_copies::{RestoreTargets, restore_targets};
 pub use membership::{cordon, find_node, request_node_operation, uncordon};
 pub use networks::{create_network, remove_network};
 pub use one_off::one_off_node;
-pub use pins::{Lookups, NOT_BUILT, Pinning};
+pub use pins::{Lookups, NOT_BUILT, PinMode};
 pub use projects::{check_projects_level, find_secret, label_node};
-pub use pushes::{forget_pushes, push_image, remove_image, validate_push};
+pub use pushes::{delete_pushes, push_image, remove_image, validate_push};
 pub use restored_nodes::accept_data;
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
-pub use rollouts::{RolloutCommand, command_rollouts, run_job};
+pub use rollouts::{RolloutCommand, run_job, run_rollout_command};
 pub use scope::{authorize_image_names, authorize_scope, authorize_unpinned_images, forbidden_repositories};
-pub use volume_copies::{AbandonedCopy, CopyChoice, check_keeps_volumes, forget_copy, take_restored};
+pub use volume_copies::{
+    AbandonedCopy, CopyChoice, adopt_restored_copies, check_volumes_not_abandoned, delete_copy_record,
+};
 pub use volume_users::{data_nodes, needs_copy};
 pub use volumes::VolumeMove;
 
 pub use crate::data::awaited::{copies_to_await, has_replacement, is_awaited_by, is_per_host, replacement_on};
 pub use crate::data::ownership::{
-    creates_volume, dependent_deployment, is_left_to, may_borrow, owning_deployment, sole_claimant, spec_creates_volume,
+    creates_volume, dependent_deployment, is_sole_remaining_writer, may_use_foreign_volume, owning_deployment,
+    sole_claimant, spec_creates_volume,
 };
 
 use jaco_state::View;

@@ -59,7 +59,7 @@ pub(crate) fn plan_jobs(
     let mut plan = JobsPlan::default();
     let mut kept = BTreeSet::new();
     for (name, spec) in &jobs {
-        let before = record(view, deployment, name);
+        let before = job_record(view, deployment, name);
         let service = input.spec.services.get(*name).filter(|service| service.job.is_some());
         let mut planner = JobPlanner {
             input,
@@ -92,7 +92,7 @@ pub(crate) fn plan_jobs(
 }
 
 /// Returns a job's stored record, or an empty record.
-pub(crate) fn record(view: &View, deployment: &Deployment, name: &ServiceName) -> Job {
+pub(crate) fn job_record(view: &View, deployment: &Deployment, name: &ServiceName) -> Job {
     let stored = view.get::<Job>(&service_key(&deployment.name, name)).cloned();
     stored.unwrap_or_else(|| Job {
         deployment: deployment.name.clone(),
@@ -148,7 +148,7 @@ impl JobPlanner<'_> {
         for position in 0..self.job.runs.len() {
             self.job.runs[position] = self.advance(self.job.runs[position].clone(), cluster, data);
         }
-        self.follow_schedule();
+        self.run_schedule();
         if self.input.pre_deploy.needs_run(&self.job.name) {
             add_run(self.input.pass.view, &mut self.job, self.spec, RunTrigger::PreDeploy, self.now_ms);
         }
@@ -156,9 +156,9 @@ impl JobPlanner<'_> {
     }
 
     /// Adds a run if the timer is due. After an outage, a single run makes up for all missed runs.
-    fn follow_schedule(&mut self) {
-        let is_in_service = self.service.is_some_and(|service| service.stopped.is_none());
-        let schedule = if is_in_service { self.spec.schedule.as_ref() } else { None };
+    fn run_schedule(&mut self) {
+        let is_enabled = self.service.is_some_and(|service| service.stopped.is_none());
+        let schedule = if is_enabled { self.spec.schedule.as_ref() } else { None };
         self.job
             .timer
             .take_if(|timer| Some(&timer.schedule) != schedule || timer.set_at_ms > self.now_ms + MAX_CLOCK_SKEW_MS);
@@ -178,12 +178,12 @@ impl JobPlanner<'_> {
     fn prune_old_runs(&mut self, cluster: &Cluster<'_>) {
         let ended = self.job.runs.iter().rev().filter(|run| !run.is_active());
         // Keep the last `pre_deploy` run, because it proves that the job does not need to run again.
-        let proof = pre_deploy::last_run(&self.job).map(|run| run.number);
+        let last_pre_deploy = pre_deploy::last_run(&self.job).map(|run| run.number);
         let old: Vec<u32> = ended
             .skip(self.spec.history as usize)
-            .filter(|run| overlap::of_run(self.input.pass.view, cluster, run).is_none())
+            .filter(|run| overlap::unfinished_container(self.input.pass.view, cluster, run).is_none())
             .map(|run| run.number)
-            .filter(|number| Some(*number) != proof)
+            .filter(|number| Some(*number) != last_pre_deploy)
             .collect();
         self.job.runs.retain(|run| !old.contains(&run.number));
     }

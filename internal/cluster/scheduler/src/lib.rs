@@ -86,7 +86,7 @@ mod usage;
 mod voters;
 
 pub use autoscaler::Autoscaler;
-pub use data::{is_kept_by_data, lost_data, node_name, renamed_copy_on, unassigned_copy_warning};
+pub use data::{is_pinned_by_data, lost_data, node_name, renamed_copy_on, unassigned_copy_warning};
 pub use error_rate::record_error_rate_increases;
 pub use eviction::Evictions;
 pub use explain::{DryRunPlan, Explanation, explain, plan_dry_run, unmovable_replicas};

@@ -33,7 +33,7 @@ pub struct Sessions {
     /// The time since each node's last heartbeat. Nodes that this leader has not heard from yet are absent.
     pub unresponsive_for: BTreeMap<NodeId, Duration>,
     /// The previous leader, and the time since its last message, either as leader or in response to this leader.
-    pub predecessor: Option<(NodeId, Duration)>,
+    pub previous_leader: Option<(NodeId, Duration)>,
     /// The leader's wall clock. A view's time is that of its last entry, which may be the one that marked the node as
     /// down.
     pub wall_ms: u64,
@@ -41,21 +41,26 @@ pub struct Sessions {
 
 /// Returns the transactions that update the state of nodes that have become unresponsive or have recovered. `leader` is
 /// this node, which needs no session.
-pub fn evaluate_liveness(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Transaction> {
+pub fn evaluate_liveness(view: &View, term: u64, leader: NodeId, sessions: &Sessions) -> Vec<Transaction> {
     let Some(cluster) = view.cluster() else { return Vec::new() };
     let down_after = cluster.node_down_after();
     view.list::<Node>()
         .filter_map(|node| {
             let status = view.get::<NodeStatus>(&node.id.to_string())?;
             // Evaluate the leader too, because its record may still say `down` from before its election.
-            let session =
-                if node.id == own { Some(Duration::ZERO) } else { sessions.unresponsive_for.get(&node.id).copied() };
+            let since_heartbeat =
+                if node.id == leader { Some(Duration::ZERO) } else { sessions.unresponsive_for.get(&node.id).copied() };
             let has_reported = view.get::<NodeSchedulability>(&node.id.to_string()).is_some();
-            let predecessor = sessions.predecessor.filter(|(predecessor, _)| *predecessor == node.id);
-            let as_predecessor = predecessor.map(|(_, gap)| gap);
-            let gap = LastContact { session, as_predecessor, leading_for: sessions.leading_for, has_reported };
-            let to = new_state(status.state, &gap, down_after)?;
-            Some(change(view, term, sessions.wall_ms, node, status, to))
+            let previous_leader = sessions.previous_leader.filter(|(previous_leader, _)| *previous_leader == node.id);
+            let since_predecessor_message = previous_leader.map(|(_, gap)| gap);
+            let gap = LastContact {
+                since_heartbeat,
+                since_predecessor_message,
+                leading_for: sessions.leading_for,
+                has_reported,
+            };
+            let target_state = new_state(status.state, &gap, down_after)?;
+            Some(state_transaction(view, term, sessions.wall_ms, node, status, target_state))
         })
         .collect()
 }
@@ -63,9 +68,9 @@ pub fn evaluate_liveness(view: &View, term: u64, own: NodeId, sessions: &Session
 /// Everything that the leader knows about how long a node has been unresponsive.
 struct LastContact {
     /// The time since the node's last heartbeat, or `None` if this leader has not heard from it yet.
-    session: Option<Duration>,
+    since_heartbeat: Option<Duration>,
     /// If the node is the previous leader: the time since its last message.
-    as_predecessor: Option<Duration>,
+    since_predecessor_message: Option<Duration>,
     /// How long this node has been the leader.
     leading_for: Duration,
     /// Whether the node has reported its state at least once since it joined.
@@ -76,7 +81,7 @@ impl LastContact {
     /// Returns how long the node has definitely been unresponsive.
     fn unresponsive_time(&self) -> Duration {
         let without_session = || self.leading_for.saturating_sub(RECONNECT_PERIOD);
-        match (self.session, self.as_predecessor) {
+        match (self.since_heartbeat, self.since_predecessor_message) {
             (Some(gap), _) => gap,
             // Wait until `UNREACHABLE_TIMEOUT` after the election, because the previous leader may still be connecting
             // to this one.
@@ -90,7 +95,7 @@ impl LastContact {
 
 /// Returns the state that a node transitions to from `state`, or `None` if it is unchanged.
 fn new_state(state: NodeState, gap: &LastContact, down_after: Duration) -> Option<NodeState> {
-    let session = gap.session;
+    let since_heartbeat = gap.since_heartbeat;
     let timed_out_state = match gap.unresponsive_time() {
         gap if gap >= down_after => Some(NodeState::Down),
         gap if gap >= UNREACHABLE_TIMEOUT => Some(NodeState::Unreachable),
@@ -98,11 +103,13 @@ fn new_state(state: NodeState, gap: &LastContact, down_after: Duration) -> Optio
     };
     match (state, timed_out_state) {
         // A node that has never reported has no replicas to lose. `remove_never_reported` removes it later.
-        (NodeState::Joining, Some(_)) if session.is_none() && !gap.has_reported => None,
-        (NodeState::Down, _) if session.is_some_and(|gap| gap < UNREACHABLE_TIMEOUT) => Some(NodeState::Joining),
+        (NodeState::Joining, Some(_)) if since_heartbeat.is_none() && !gap.has_reported => None,
+        (NodeState::Down, _) if since_heartbeat.is_some_and(|gap| gap < UNREACHABLE_TIMEOUT) => {
+            Some(NodeState::Joining)
+        }
         // A node stays down until it sends a heartbeat. A new leader's grace period does not bring it back.
         (NodeState::Down, _) => None,
-        (NodeState::Unreachable, None) if session.is_some() => Some(NodeState::Joining),
+        (NodeState::Unreachable, None) if since_heartbeat.is_some() => Some(NodeState::Joining),
         (NodeState::Unreachable, Some(NodeState::Down)) => Some(NodeState::Down),
         (NodeState::Unreachable, Some(_) | None) => None,
         (
@@ -118,27 +125,35 @@ fn new_state(state: NodeState, gap: &LastContact, down_after: Duration) -> Optio
 
 /// Writes a node's new state. A recovered node is `joining` until it reports that it has stopped the replicas that were
 /// rescheduled elsewhere.
-fn change(view: &View, term: u64, now_ms: u64, node: &Node, status: &NodeStatus, to: NodeState) -> Transaction {
+fn state_transaction(
+    view: &View,
+    term: u64,
+    now_ms: u64,
+    node: &Node,
+    status: &NodeStatus,
+    target_state: NodeState,
+) -> Transaction {
     let id = node.id;
     let key = id.to_string();
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
-    let has_returned = to == NodeState::Joining && view.cluster().is_some_and(|cluster| cluster.has_rollouts());
+    let has_returned =
+        target_state == NodeState::Joining && view.cluster().is_some_and(|cluster| cluster.has_rollouts());
     // A node that was down may merely have rebooted, so its outage does not count as a short one. If it had a recent
     // short outage, however, an unreliable link is the more likely cause.
-    let counts = status.state == NodeState::Unreachable || status.short_silences.has_recent(now_ms);
-    let short_silences = match (has_returned, counts) {
+    let counts_as_outage = status.state == NodeState::Unreachable || status.short_silences.has_recent(now_ms);
+    let short_outages = match (has_returned, counts_as_outage) {
         (true, true) => status.short_silences.incremented(now_ms),
         (true, false) => ShortOutages::uncounted(now_ms),
         (false, _) => status.short_silences,
     };
-    transaction.put(NodeStatus { state: to, short_silences, ..status.clone() });
+    transaction.put(NodeStatus { state: target_state, short_silences: short_outages, ..status.clone() });
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     if is_schedulable {
         transaction.put(NodeSchedulability { id, schedulable: false });
     }
     let hostname = [("hostname", node.hostname.to_string())];
-    match (status.state, to) {
+    match (status.state, target_state) {
         (_, NodeState::Down) => drop(transaction.audit("node_down", hostname)),
         (NodeState::Down, _) => drop(transaction.audit("node_recovered", hostname)),
         (_, _) => {}

@@ -32,7 +32,7 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of replicas that a message lists.
 const MAX_LISTED_REPLICAS: usize = 20;
 
-fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+fn join_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
     let shown = names.iter().take(MAX_LISTED_REPLICAS).copied().collect::<Vec<_>>().join(",");
     if names.len() > MAX_LISTED_REPLICAS { format!("{shown},… ({} total)", names.len()) } else { shown }
@@ -51,7 +51,7 @@ pub struct NodeOperationsPlan {
     pub transactions: Vec<Transaction>,
     /// When to run the next pass if nothing changes earlier, on the clock of the pass. An operation times out at that
     /// point.
-    pub again_at: Option<Duration>,
+    pub next_pass_at: Option<Duration>,
 }
 
 /// Drives drains and removals. Tracks how many replicas remain in each operation, and since when.
@@ -80,9 +80,15 @@ impl NodeOperations {
         self.progress.clear();
     }
 
-    /// Returns the transactions that are due at `now`, which is on the leader's monotonic clock. `in_raft` lists the
+    /// Returns the transactions that are due at `now`, which is on the leader's monotonic clock. `raft_members` lists the
     /// nodes in the committed Raft membership.
-    pub fn pass(&mut self, view: &View, term: u64, now: Duration, in_raft: &BTreeSet<NodeId>) -> NodeOperationsPlan {
+    pub fn pass(
+        &mut self,
+        view: &View,
+        term: u64,
+        now: Duration,
+        raft_members: &BTreeSet<NodeId>,
+    ) -> NodeOperationsPlan {
         let mut plan = NodeOperationsPlan::default();
         self.progress.retain(|node, _| view.get::<NodeOperation>(&node.to_string()).is_some());
         for operation in view.list::<NodeOperation>() {
@@ -96,7 +102,7 @@ impl NodeOperations {
                 self.progress.remove(&operation.node);
                 continue;
             }
-            if has_vacated(view, operation) && !in_raft.contains(&operation.node) {
+            if has_vacated(view, operation) && !raft_members.contains(&operation.node) {
                 plan.transactions.push(finish_removal(view, transaction, node, operation));
                 continue;
             }
@@ -115,7 +121,7 @@ impl NodeOperations {
             if has_timed_out {
                 mark_timed_out(view, &mut transaction, &updated);
             } else if remaining > 0 {
-                plan.again_at = Some(plan.again_at.map_or(deadline, |earliest| earliest.min(deadline)));
+                plan.next_pass_at = Some(plan.next_pass_at.map_or(deadline, |earliest| earliest.min(deadline)));
             }
             if has_timed_out || updated != *operation {
                 transaction.put(NodeOperation { timed_out: has_timed_out, ..updated });

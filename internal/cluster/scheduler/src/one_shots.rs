@@ -35,10 +35,12 @@ pub(crate) fn to_skip(
         let replicas: Vec<_> = view.replicas_of(&spec.name).filter(|replica| replica.service == *name).collect();
         // No other version has run since, so the service may run again if a new node or a new volume requires it.
         let is_untouched = replicas.iter().all(|replica| replica.spec_hash == hash)
-            && any_seen(view, &replicas, |seen| seen.state == ReplicaState::Completed);
+            && any_observed(view, &replicas, |observation| observation.state == ReplicaState::Completed);
         // Do not skip a running database that was recorded as completed only because someone had stopped it.
         let serves_data = !spec.awaits_completion_of(name)
-            && any_seen(view, &replicas, |seen| seen.has_anonymous_volumes && !seen.has_ended());
+            && any_observed(view, &replicas, |observation| {
+                observation.has_anonymous_volumes && !observation.has_ended()
+            });
         if outcomes.skipped.get(name) == Some(&hash) || !(is_untouched || serves_data) {
             skipped.insert(name.clone(), hash);
         }
@@ -46,13 +48,13 @@ pub(crate) fn to_skip(
     skipped
 }
 
-fn any_seen(view: &View, replicas: &[&ReplicaDesired], predicate: impl Fn(&ReplicaObserved) -> bool) -> bool {
+fn any_observed(view: &View, replicas: &[&ReplicaDesired], predicate: impl Fn(&ReplicaObserved) -> bool) -> bool {
     replicas.iter().filter_map(|replica| observed(view, replica)).any(predicate)
 }
 
 /// Removes services from the skip list if this spec changes them, so that they run again. Stopping a service is not a
 /// change.
-pub(crate) fn forget_changed(skipped: &mut BTreeMap<ServiceName, SpecHash>, spec: &DeploymentSpec) {
+pub(crate) fn unskip_changed(skipped: &mut BTreeMap<ServiceName, SpecHash>, spec: &DeploymentSpec) {
     skipped.retain(|name, hash| spec.services.get(name).is_some_and(|service| service.hash() == *hash));
 }
 

@@ -11,7 +11,7 @@ use crate::resources::{Reservation, Shortfall};
 
 /// Why some replicas of a service cannot be placed, for the deployment status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shortage {
+pub(crate) struct PlacementFailure {
     pub(crate) code: ErrorCode,
     /// The hostnames or the replica count in the manifest.
     pub(crate) requested: String,
@@ -31,9 +31,9 @@ pub(crate) struct Shortage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SpreadStep {
     /// No step is needed, because the nodes differ by at most one replica.
-    Even,
+    Balanced,
     /// No step is possible, because no node with fewer replicas can accept one.
-    Full,
+    NoCapacity,
     /// A replica should be rescheduled from one node to the other.
     Move { from: NodeId, to: NodeId },
 }
@@ -42,7 +42,7 @@ pub(crate) enum SpreadStep {
 pub(crate) struct Placer<'a> {
     mode: &'a Placement,
     rules: &'a NodeRules,
-    need: Reservation,
+    reservation: Reservation,
     /// This service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
     /// Only for `spread`: the eligible nodes as (replicas of this service, load, position), so that the best node sorts
@@ -67,17 +67,23 @@ impl<'a> Placer<'a> {
                 .collect(),
             Placement::Pack | Placement::Hosts(_) | Placement::Global => BTreeSet::new(),
         };
-        Placer { mode: &service.placement, rules: &service.node_rules, need: Reservation::of(service), counts, spread }
+        Placer {
+            mode: &service.placement,
+            rules: &service.node_rules,
+            reservation: Reservation::of(service),
+            counts,
+            spread,
+        }
     }
 
     /// Chooses an allowed node for the replica with this index, and adds the replica to that node's load.
     pub(crate) fn place(
         &mut self,
         cluster: &mut Cluster<'_>,
-        number: u32,
+        index: u32,
         is_allowed: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let need = &self.need.clone();
+        let reservation = &self.reservation.clone();
         let full: BTreeSet<NodeId> = self
             .rules
             .max_replicas_per_node
@@ -85,25 +91,27 @@ impl<'a> Placer<'a> {
             .flat_map(|max| self.counts.iter().filter(move |(_, count)| **count >= max as usize))
             .map(|(node, _)| *node)
             .collect();
-        let can_take = |node: NodeId| {
-            is_allowed(node) && !full.contains(&node) && cluster.get(node).is_some_and(|node| node.can_take(need))
+        let can_accept = |node: NodeId| {
+            is_allowed(node)
+                && !full.contains(&node)
+                && cluster.get(node).is_some_and(|node| node.can_accept(reservation))
         };
         // An unhealthy node receives only replicas that cannot be placed anywhere else.
         let is_healthy = |node: NodeId| cluster.get(node).is_some_and(|node| node.is_healthy);
         let node = self
-            .choose(cluster, number, |node| can_take(node) && is_healthy(node))
-            .or_else(|| self.choose(cluster, number, can_take))?;
+            .choose(cluster, index, |node| can_accept(node) && is_healthy(node))
+            .or_else(|| self.choose(cluster, index, can_accept))?;
         *self.counts.entry(node).or_insert(0) += 1;
-        cluster.add_load(node, need);
+        cluster.add_load(node, reservation);
         Some(node)
     }
 
-    fn choose(&mut self, cluster: &Cluster<'_>, number: u32, can_take: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    fn choose(&mut self, cluster: &Cluster<'_>, index: u32, can_accept: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         match self.mode {
-            Placement::Spread if !self.rules.spread_over.is_empty() => self.fewest_by_labels(cluster, can_take),
-            Placement::Spread => self.fewest_replicas(cluster, can_take),
-            Placement::Pack => self.fullest(cluster, can_take),
-            Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take),
+            Placement::Spread if !self.rules.spread_over.is_empty() => self.fewest_by_labels(cluster, can_accept),
+            Placement::Spread => self.fewest_replicas(cluster, can_accept),
+            Placement::Pack => self.fullest(cluster, can_accept),
+            Placement::Hosts(hosts) => self.first_free_host(cluster, hosts, index, can_accept),
             // A global replica's id determines its node, so there is nothing to choose.
             Placement::Global => None,
         }
@@ -120,21 +128,21 @@ impl<'a> Placer<'a> {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
-        let Some(from) = fullest.map(|node| node.id) else { return SpreadStep::Even };
-        let emptier = || {
+        let Some(from) = fullest.map(|node| node.id) else { return SpreadStep::Balanced };
+        let underloaded = || {
             cluster.eligible().filter(|node| {
                 count(node.id) + 2 <= count(from)
                     && is_allowed(node)
                     && self.rules.max_replicas_per_node.is_none_or(|max| count(node.id) < max as usize)
             })
         };
-        let to = emptier()
-            .filter(|node| node.can_take(&self.need) && node.is_fit_for_balancing())
+        let to = underloaded()
+            .filter(|node| node.can_accept(&self.reservation) && node.is_rebalance_target())
             .min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
             Some(to) => SpreadStep::Move { from, to: to.id },
-            None if emptier().next().is_some() => SpreadStep::Full,
-            None => SpreadStep::Even,
+            None if underloaded().next().is_some() => SpreadStep::NoCapacity,
+            None => SpreadStep::Balanced,
         }
     }
 
@@ -164,12 +172,12 @@ impl<'a> Placer<'a> {
         for (node, count) in &self.counts {
             groups(*node).for_each(|group| *in_group.entry(group).or_insert(0) += count);
         }
-        let crowding =
+        let group_counts =
             |node| groups(node).map(|group| in_group.get(&group)).chain([self.counts.get(&node)]).collect::<Vec<_>>();
         cluster
             .eligible()
             .filter(|node| is_allowed(node.id))
-            .min_by_key(|node| (crowding(node.id), node.load.replicas))
+            .min_by_key(|node| (group_counts(node.id), node.load.replicas))
             .map(|node| node.id)
     }
 
@@ -186,11 +194,11 @@ impl<'a> Placer<'a> {
     }
 
     /// Returns the host at the replica's index in the list if it is free, or else the first free host.
-    fn listed(
+    fn first_free_host(
         &self,
         cluster: &Cluster<'_>,
         hosts: &[Hostname],
-        number: u32,
+        index: u32,
         is_allowed: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         let free = |hostname: &Hostname| {
@@ -198,31 +206,35 @@ impl<'a> Placer<'a> {
             let taken = self.counts.get(&node.id).is_some_and(|count| *count > 0);
             (!taken && is_allowed(node.id)).then_some(node.id)
         };
-        let own = usize::try_from(number).ok().and_then(|number| hosts.get(number));
-        own.and_then(free).or_else(|| hosts.iter().find_map(free))
+        let preferred = usize::try_from(index).ok().and_then(|index| hosts.get(index));
+        preferred.and_then(free).or_else(|| hosts.iter().find_map(free))
     }
 }
 
 /// Explains why `unplaced` replicas of a service cannot be placed.
-pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, unplaced: usize) -> Shortage {
-    let PlacementRequest { service, excluded, bound, .. } = *request;
-    let need = &Reservation::of(service);
-    let may_go_to = |node: &ClusterNode<'_>| match &service.placement {
+pub(crate) fn placement_failure(
+    request: &PlacementRequest<'_>,
+    cluster: &Cluster<'_>,
+    unplaced: usize,
+) -> PlacementFailure {
+    let PlacementRequest { service, excluded, bound_node: bound, .. } = *request;
+    let reservation = &Reservation::of(service);
+    let is_candidate = |node: &ClusterNode<'_>| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => bound.is_none_or(|(bound, _)| bound == node.id),
     };
     let (excluded_nodes, ready): (Vec<_>, Vec<_>) =
-        cluster.eligible().filter(|node| may_go_to(node)).partition(|node| excluded.contains_key(&node.id));
+        cluster.eligible().filter(|node| is_candidate(node)).partition(|node| excluded.contains_key(&node.id));
     let lacks_path = |node: &&ClusterNode<'_>| matches!(excluded.get(&node.id), Some(Exclusion::MissingPath(_)));
-    let is_decided = !excluded.values().any(|exclusion| *exclusion == Exclusion::PathCheckPending);
-    let code = if ready.is_empty() && is_decided && excluded_nodes.iter().any(lacks_path) {
+    let are_paths_checked = !excluded.values().any(|exclusion| *exclusion == Exclusion::PathCheckPending);
+    let code = if ready.is_empty() && are_paths_checked && excluded_nodes.iter().any(lacks_path) {
         ErrorCode::BindSourceMissing
     } else {
         ErrorCode::CannotSatisfyHostPlacement
     };
-    let with_capacity = || ready.iter().filter(|node| node.can_take(need)).map(|node| node.hostname);
+    let with_capacity = || ready.iter().filter(|node| node.can_accept(reservation)).map(|node| node.hostname);
     let shortfalls: Vec<Shortfall> =
-        ready.iter().map(|node| node.shortfall(need)).collect::<Option<_>>().unwrap_or_default();
+        ready.iter().map(|node| node.shortfall(reservation)).collect::<Option<_>>().unwrap_or_default();
     let shortfall = shortfalls
         .iter()
         .max_by_key(|shortfall| shortfall.total)
@@ -231,7 +243,7 @@ pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, un
     let bound = bound.and_then(|(node, by)| Some(format!("{}, {}", cluster.get(node)?.hostname, by.describe())));
     let message = match (&shortfall, &bound) {
         (Some(shortfall), _) => Some(shortfall_message(shortfall, bound.as_deref())),
-        (None, _) if ready.is_empty() && !excluded_nodes.is_empty() => Some(exclusions(cluster, excluded)),
+        (None, _) if ready.is_empty() && !excluded_nodes.is_empty() => Some(describe_exclusions(cluster, excluded)),
         (None, Some(node)) if ready.is_empty() => Some(format!("it is waiting for {node}")),
         (None, _) if ready.is_empty() => None,
         (None, _) => service
@@ -243,33 +255,41 @@ pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, un
         Placement::Hosts(hosts) => {
             let (eligible, missing): (Vec<&Hostname>, Vec<&Hostname>) =
                 hosts.iter().partition(|host| with_capacity().any(|with_capacity| with_capacity == *host));
-            (join(hosts), join(eligible), join(missing))
+            (join_hostnames(hosts), join_hostnames(eligible), join_hostnames(missing))
         }
         Placement::Spread | Placement::Pack => {
-            (service.replicas.to_string(), join(with_capacity()), unplaced.to_string())
+            (service.replicas.to_string(), join_hostnames(with_capacity()), unplaced.to_string())
         }
-        Placement::Global => ("every ready node".to_owned(), join(with_capacity()), unplaced.to_string()),
+        Placement::Global => ("every ready node".to_owned(), join_hostnames(with_capacity()), unplaced.to_string()),
     };
-    Shortage { code, requested, eligible, missing, shortfall, message, nodes: request.summary(cluster) }
+    PlacementFailure { code, requested, eligible, missing, shortfall, message, nodes: request.summary(cluster) }
 }
 
 /// Formats each exclusion reason with the nodes that it applies to.
-fn exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
+fn describe_exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
     let mut hosts: BTreeMap<String, Vec<&Hostname>> = BTreeMap::new();
     for (node, exclusion) in cluster.eligible().filter_map(|node| Some((node, excluded.get(&node.id)?))) {
         hosts.entry(exclusion.describe()).or_default().push(node.hostname);
     }
-    hosts.into_iter().map(|(reason, hosts)| format!("{reason} {}", join(hosts))).collect::<Vec<_>>().join("; ")
+    hosts
+        .into_iter()
+        .map(|(reason, hosts)| format!("{reason} {}", join_hostnames(hosts)))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 fn shortfall_message(shortfall: &Shortfall, bound: Option<&str>) -> String {
     let node = bound.map_or("the largest node".to_owned(), |node| format!("{node},"));
     let rest = if shortfall.never_fits() { "" } else { ", and not enough of it is free" };
-    format!("a replica reserves {}; {node} has {}{rest}", shortfall.wanted_text(), shortfall.amount(shortfall.total))
+    format!(
+        "a replica reserves {}; {node} has {}{rest}",
+        shortfall.format_requested(),
+        shortfall.amount(shortfall.total)
+    )
 }
 
 /// Joins up to twenty hostnames with commas.
-fn join<'h>(hosts: impl IntoIterator<Item = &'h Hostname>) -> String {
+fn join_hostnames<'h>(hosts: impl IntoIterator<Item = &'h Hostname>) -> String {
     const MAX_LISTED: usize = 20;
     let names: Vec<&str> = hosts.into_iter().map(Hostname::as_str).collect();
     let shown = names.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(",");

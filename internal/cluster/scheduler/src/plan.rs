@@ -27,7 +27,7 @@ pub struct Plan {
     pub transactions: Vec<Transaction>,
     /// When to plan again if nothing changes earlier, on the clock of [`Facts::now`]. A lease or a timer expires at
     /// that point.
-    pub again_at: Option<Duration>,
+    pub next_pass_at: Option<Duration>,
 }
 
 /// Plans all changes that the leader of `term` must make in this view. Pure and deterministic, and examines every
@@ -52,7 +52,7 @@ pub struct Planner {
     load: BTreeMap<NodeId, Load>,
     /// The deployments to plan: those that changed since the last pass, have not converged, or had work left in that
     /// pass.
-    open: BTreeSet<DeploymentName>,
+    dirty: BTreeSet<DeploymentName>,
     /// The earliest timer of each deployment, on the wall clock.
     timers: BTreeMap<DeploymentName, u64>,
     last_wall_ms: u64,
@@ -76,7 +76,7 @@ impl Planner {
     pub fn plan_with(&mut self, view: &View, term: u64, facts: &Facts) -> Plan {
         self.apply_changes(view);
         let clock_went_back = std::mem::replace(&mut self.last_wall_ms, facts.wall_ms) > facts.wall_ms;
-        self.open.extend(
+        self.dirty.extend(
             self.timers
                 .iter()
                 .filter(|(_, at_ms)| clock_went_back || **at_ms <= facts.wall_ms)
@@ -84,8 +84,8 @@ impl Planner {
         );
         let mut cluster = Cluster::new(view, &self.load, facts);
         let mut plan = Plan::default();
-        let mut open = BTreeSet::new();
-        for name in std::mem::take(&mut self.open) {
+        let mut dirty = BTreeSet::new();
+        for name in std::mem::take(&mut self.dirty) {
             let ids = self.replicas.get(&name).into_iter().flatten();
             let existing: Vec<&ReplicaDesired> = ids.filter_map(|id| view.get(id.as_str())).collect();
             let deployment = view.get::<Deployment>(name.as_str());
@@ -100,19 +100,19 @@ impl Planner {
             self.timers.remove(&name);
             self.timers.extend(planned.wake_at_ms.map(|at_ms| (name.clone(), at_ms)));
             let converged = deployment.is_none_or(|deployment| deployment.status == DeploymentStatus::Active);
-            if planned.open || !planned.transactions.is_empty() || !converged {
-                open.insert(name);
+            if planned.needs_another_pass || !planned.transactions.is_empty() || !converged {
+                dirty.insert(name);
             }
             plan.transactions.extend(planned.transactions);
-            plan.again_at = [plan.again_at, planned.again_at].into_iter().flatten().min();
+            plan.next_pass_at = [plan.next_pass_at, planned.lease_expires_at].into_iter().flatten().min();
         }
-        self.open = open;
+        self.dirty = dirty;
         let timer = self
             .timers
             .values()
             .min()
             .map(|at_ms| facts.now + Duration::from_millis(at_ms.saturating_sub(facts.wall_ms)));
-        plan.again_at = plan.again_at.into_iter().chain(timer).min();
+        plan.next_pass_at = plan.next_pass_at.into_iter().chain(timer).min();
         plan.transactions.extend(self.orphaned_counters.plan(view, term));
         // A replica that is waiting for its slot has no record yet, and could acquire the slot in this same pass.
         if plan.transactions.is_empty() {
@@ -147,82 +147,84 @@ impl Planner {
                     affects_all |= data_waits(change.before()) != data_waits(change.after());
                 }
                 Kind::ExclusiveSlot => {
-                    self.reopen_by_slot(&change, view);
+                    self.mark_slot_dirty(&change, view);
                     self.unused_slots.on_slot_change(&change, view);
                 }
                 Kind::Deployment => {
-                    self.reopen::<Deployment>(&change, |deployment| &deployment.name);
+                    self.mark_dirty::<Deployment>(&change, |deployment| &deployment.name);
                     self.orphaned_counters.on_deployment_change(&change, view);
-                    paths_changed |= changes_writers_of_paths(&change, view);
+                    paths_changed |= affects_path_writers(&change, view);
                 }
                 Kind::RevisionCounter => self.orphaned_counters.on_counter_change(&change, view),
-                Kind::DeploymentRevision => self.reopen::<DeploymentRevision>(&change, |revision| &revision.deployment),
-                Kind::ReplicaObserved => self.reopen::<ReplicaObserved>(&change, |observed| &observed.deployment),
+                Kind::DeploymentRevision => {
+                    self.mark_dirty::<DeploymentRevision>(&change, |revision| &revision.deployment)
+                }
+                Kind::ReplicaObserved => self.mark_dirty::<ReplicaObserved>(&change, |observed| &observed.deployment),
                 Kind::ReplicaDesired => {
-                    self.reopen::<ReplicaDesired>(&change, |replica| &replica.deployment);
-                    self.count(&change, view);
+                    self.mark_dirty::<ReplicaDesired>(&change, |replica| &replica.deployment);
+                    self.track_replica(&change, view);
                     self.unused_slots.on_replica_change(&change, view);
                 }
-                Kind::Rollout => self.reopen::<Rollout>(&change, |rollout| &rollout.deployment),
+                Kind::Rollout => self.mark_dirty::<Rollout>(&change, |rollout| &rollout.deployment),
                 Kind::VolumeCopy => {
                     for copy in [change.before::<VolumeCopy>(), change.after()].into_iter().flatten() {
                         let writers = copy.writers.iter().map(|writer| &writer.deployment);
-                        self.open.extend(writers.chain([&copy.deployment]).cloned());
+                        self.dirty.extend(writers.chain([&copy.deployment]).cloned());
                         paths_changed |= copy.is_host_path() && !copy.writers.is_empty();
                     }
                 }
-                Kind::Preview => self.reopen::<jaco_types::Preview>(&change, |preview| &preview.name),
-                Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
+                Kind::Preview => self.mark_dirty::<jaco_types::Preview>(&change, |preview| &preview.name),
+                Kind::Job => self.mark_dirty::<Job>(&change, |job| &job.deployment),
                 // The table of record kinds lists the other kinds that affect scheduling, such as nodes. These may
                 // affect every deployment.
                 other => affects_all |= other.wakes(Component::Scheduler),
             }
         }
         if affects_all {
-            self.open.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
+            self.dirty.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
         }
         if paths_changed {
-            self.reopen_users_of_paths(view);
+            self.mark_path_users_dirty(view);
         }
         if became_unresponsive {
-            self.reopen_by_unresponsive_nodes(view);
+            self.mark_unresponsive_dirty(view);
         }
         self.last_view = view.clone();
     }
 
     /// Marks the deployments that mount host paths as dirty, because their placement depends on the paths that other
     /// deployments write to.
-    fn reopen_users_of_paths(&mut self, view: &View) {
+    fn mark_path_users_dirty(&mut self, view: &View) {
         for deployment in view.list::<Deployment>() {
             let mut services = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.services.values());
             if services.any(|service| service.data_paths().next().is_some()) {
-                self.open.insert(deployment.name.clone());
+                self.dirty.insert(deployment.name.clone());
             }
         }
     }
 
     /// Marks the deployments with replicas on unresponsive nodes as dirty. Such nodes offer no new capacity, so no
     /// other deployment is affected.
-    fn reopen_by_unresponsive_nodes(&mut self, view: &View) {
+    fn mark_unresponsive_dirty(&mut self, view: &View) {
         for status in view.list::<NodeStatus>().filter(|status| status.is_unresponsive()) {
-            self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
+            self.dirty.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
         }
     }
 
-    fn reopen<T: jaco_types::Stored>(&mut self, change: &Change, deployment_of: impl Fn(&T) -> &DeploymentName) {
+    fn mark_dirty<T: jaco_types::Stored>(&mut self, change: &Change, deployment_of: impl Fn(&T) -> &DeploymentName) {
         let names = [change.before::<T>(), change.after::<T>()].into_iter().flatten().map(deployment_of);
-        self.open.extend(names.cloned());
+        self.dirty.extend(names.cloned());
     }
 
     /// Marks the deployment of a slot's replica as dirty. A replica that is waiting for its slot may not exist yet, but
     /// its deployment is then dirty anyway.
-    fn reopen_by_slot(&mut self, change: &Change, view: &View) {
+    fn mark_slot_dirty(&mut self, change: &Change, view: &View) {
         let slots = [change.before::<ExclusiveSlot>(), change.after::<ExclusiveSlot>()];
         let replicas = slots.into_iter().flatten().filter_map(|slot| view.get::<ReplicaDesired>(slot.replica.as_str()));
-        self.open.extend(replicas.map(|replica| replica.deployment.clone()));
+        self.dirty.extend(replicas.map(|replica| replica.deployment.clone()));
     }
 
-    fn count(&mut self, change: &Change, view: &View) {
+    fn track_replica(&mut self, change: &Change, view: &View) {
         if let Some(before) = change.before::<ReplicaDesired>() {
             if let Some(ids) = self.replicas.get_mut(&before.deployment) {
                 ids.remove(&before.id);
@@ -230,9 +232,9 @@ impl Planner {
                     self.replicas.remove(&before.deployment);
                 }
             }
-            let need = Reservation::of_replica(&self.last_view, before);
+            let reservation = Reservation::of_replica(&self.last_view, before);
             if let Some(load) = self.load.get_mut(&before.node) {
-                load.remove(&need);
+                load.remove(&reservation);
                 if load.replicas == 0 {
                     self.load.remove(&before.node);
                 }
@@ -246,7 +248,7 @@ impl Planner {
 }
 
 /// Whether this change deletes a deployment that has written to a host path, or changes its active revision.
-fn changes_writers_of_paths(change: &Change, view: &View) -> bool {
+fn affects_path_writers(change: &Change, view: &View) -> bool {
     let revision = |deployment: Option<&Deployment>| deployment.map(|deployment| deployment.active_revision);
     let mut writers = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).flat_map(|copy| &copy.writers);
     revision(change.before()) != revision(change.after())

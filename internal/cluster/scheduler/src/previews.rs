@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     ClusterMeta, Deployment, DeploymentName, DeploymentSpec, NodeId, Preview, PreviewRules, Requester, Stored, Token,
-    UserError, VolumeCopy, given_volume_name, host_access,
+    UserError, VolumeCopy, declared_volume_name, host_access,
 };
 
 use crate::error::{Forbidden, MissingFeature, PreviewError, ScopeViolation};
@@ -53,15 +53,15 @@ fn check_level(view: &View) -> Result<(), MissingFeature> {
 /// any other deployment for name conflicts with previews.
 ///
 /// Errors: `permission_denied`, `privilege_denied`, `conflict`, `deployment_not_found`, `version_incompatible`.
-pub(crate) fn validate(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
-    let Some(marker) = &spec.preview else { return validate_regular(view, spec, by) };
+pub(crate) fn validate(view: &View, spec: &DeploymentSpec, requester: &Requester) -> Result<(), UserError> {
+    let Some(marker) = &spec.preview else { return validate_regular(view, spec, requester) };
     check_level(view)?;
-    if !by.deployments.allows_previews_of(&marker.original) {
-        return Err(ScopeViolation::PreviewOf(marker.original.clone()).to_user_error(by));
+    if !requester.deployments.allows_previews_of(&marker.original) {
+        return Err(ScopeViolation::PreviewOf(marker.original.clone()).to_user_error(requester));
     }
     let rules = rules_of(original(view, &marker.original)?);
-    if let Some(what) = find_forbidden(spec, &rules) {
-        return Err(PreviewError::NotAllowed { original: marker.original.clone(), what }.into());
+    if let Some(resource) = find_forbidden(spec, &rules) {
+        return Err(PreviewError::NotAllowed { original: marker.original.clone(), resource }.into());
     }
     // This also applies to admins, who may be previewing untrusted files.
     if let Some((service, access)) = host_access(spec, |_| rules.paths.clone()).pop_first() {
@@ -73,15 +73,17 @@ pub(crate) fn validate(view: &View, spec: &DeploymentSpec, by: &Requester) -> Re
 
 /// Returns the first item in a confined spec that the original no longer allows.
 fn find_forbidden(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidden> {
-    if let Some(name) = spec.external_secrets().find(|name| !rules.secrets.values().any(|given| given == *name)) {
+    if let Some(name) =
+        spec.external_secrets().find(|name| !rules.secrets.values().any(|substitute| substitute == *name))
+    {
         return Some(Forbidden::Secret(name.clone()));
     }
     let mut volumes = spec.volumes.values().filter(|volume| volume.external).flat_map(|volume| &volume.literal_name);
-    if let Some(name) = volumes.find(|name| !rules.volumes.contains(given_volume_name(name))) {
+    if let Some(name) = volumes.find(|name| !rules.volumes.contains(declared_volume_name(name))) {
         return Some(Forbidden::Volume(name.clone()));
     }
     let mut networks = spec.networks.values().flat_map(|network| &network.external);
-    if let Some(name) = networks.find(|name| !rules.networks.values().any(|given| given == *name)) {
+    if let Some(name) = networks.find(|name| !rules.networks.values().any(|substitute| substitute == *name)) {
         return Some(Forbidden::Network(name.clone()));
     }
     if !rules.schedules && confine::has_schedule(spec) {
@@ -90,14 +92,14 @@ fn find_forbidden(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidd
     None
 }
 
-fn validate_regular(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
+fn validate_regular(view: &View, spec: &DeploymentSpec, requester: &Requester) -> Result<(), UserError> {
     let name = &spec.name;
     if let Some(rules) = &spec.preview_rules {
         check_level(view)?;
-        check_shared_volumes(view, name, rules, by)?;
+        check_shared_volumes(view, name, rules, requester)?;
     }
-    if by.deployments.original_of(name).is_some() {
-        return Err(ScopeViolation::NotAsPreview(name.clone()).to_user_error(by));
+    if requester.deployments.original_of(name).is_some() {
+        return Err(ScopeViolation::NotAsPreview(name.clone()).to_user_error(requester));
     }
     if view.preview(name).is_some() {
         return Err(PreviewError::NameOfPreview(name.clone()).into());
@@ -116,14 +118,14 @@ fn check_shared_volumes(
     view: &View,
     name: &DeploymentName,
     rules: &PreviewRules,
-    by: &Requester,
+    requester: &Requester,
 ) -> Result<(), PreviewError> {
-    if by.permissions.has_host_access() {
+    if requester.permissions.has_host_access() {
         return Ok(());
     }
     let shared = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
     let Some(added) = rules.volumes.difference(&shared).next() else { return Ok(()) };
-    Err(PreviewError::VolumeNeedsHostAccess { identity: by.identity.clone(), volume: added.clone() })
+    Err(PreviewError::VolumeNeedsHostAccess { identity: requester.identity.clone(), volume: added.clone() })
 }
 
 /// Adds a preview's record to its apply transaction, or updates its expiry time.
@@ -146,14 +148,14 @@ pub(crate) fn record_apply(
                 Vec::from_iter(cleanup::awaited_nodes(view, ended).iter().map(|node| node.hostname.to_string()));
             return Err(PreviewError::CleanupPending { name: name.clone(), hosts });
         }
-        Some(present) => {
-            transaction.check_unchanged::<Preview>(present.key(), view.version::<Preview>(&present.key()));
-            Preview { expires_at_ms, ..present.clone() }
+        Some(existing) => {
+            transaction.check_unchanged::<Preview>(existing.key(), view.version::<Preview>(&existing.key()));
+            Preview { expires_at_ms, ..existing.clone() }
         }
         None => {
             check_name_is_unused(view, spec)?;
             let original = marker.original.clone();
-            let slot = take_slot(transaction, view, &marker.original)?;
+            let slot = allocate_slot(transaction, view, &marker.original)?;
             Preview {
                 name: name.clone(),
                 original,
@@ -187,12 +189,17 @@ fn check_name_is_unused(view: &View, spec: &DeploymentSpec) -> Result<(), Previe
     Ok(())
 }
 
-fn take_slot(transaction: &mut Transaction, view: &View, of: &DeploymentName) -> Result<u32, PreviewError> {
-    let limit = rules_of(original(view, of)?).max;
-    let active_count = view.list::<Preview>().filter(|preview| preview.original == *of && !preview.has_ended).count();
+fn allocate_slot(
+    transaction: &mut Transaction,
+    view: &View,
+    original_name: &DeploymentName,
+) -> Result<u32, PreviewError> {
+    let limit = rules_of(original(view, original_name)?).max;
+    let active_count =
+        view.list::<Preview>().filter(|preview| preview.original == *original_name && !preview.has_ended).count();
     let mut free = None;
     for slot in 0..Preview::SLOTS {
-        let key = Preview::key_of(of, slot);
+        let key = Preview::key_of(original_name, slot);
         let version = view.version::<Preview>(&key);
         if free.is_none() && version.is_none() {
             free = Some(slot);
@@ -200,7 +207,7 @@ fn take_slot(transaction: &mut Transaction, view: &View, of: &DeploymentName) ->
         transaction.check_unchanged::<Preview>(key, version);
     }
     if active_count >= limit as usize {
-        return Err(PreviewError::TooMany { original: of.clone(), limit });
+        return Err(PreviewError::TooMany { original: original_name.clone(), limit });
     }
-    free.ok_or_else(|| PreviewError::NoFreeSlot(of.clone()))
+    free.ok_or_else(|| PreviewError::NoFreeSlot(original_name.clone()))
 }

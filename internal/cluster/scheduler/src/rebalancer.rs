@@ -37,7 +37,7 @@ const SKIP_COOLDOWN: Duration = Duration::from_secs(600);
 /// Why no replica is rescheduled, in the order of the checks. The audit log reports the check that came closest to
 /// allowing a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Skip {
+enum SkipReason {
     NoCandidate,
     ReliefFloor,
     CooldownReplica,
@@ -48,17 +48,17 @@ enum Skip {
     CooldownNode,
 }
 
-impl Skip {
+impl SkipReason {
     fn as_str(self) -> &'static str {
         match self {
-            Skip::NoCandidate => "no_candidate",
-            Skip::ReliefFloor => "relief_floor",
-            Skip::CooldownReplica => "cooldown_replica",
-            Skip::NoEligibleDst => "no_eligible_dst",
-            Skip::AntiAffinity => "anti_affinity",
-            Skip::ResourceLimits => "resource_limits",
-            Skip::DstCap => "dst_cap",
-            Skip::CooldownNode => "cooldown_node",
+            SkipReason::NoCandidate => "no_candidate",
+            SkipReason::ReliefFloor => "relief_floor",
+            SkipReason::CooldownReplica => "cooldown_replica",
+            SkipReason::NoEligibleDst => "no_eligible_dst",
+            SkipReason::AntiAffinity => "anti_affinity",
+            SkipReason::ResourceLimits => "resource_limits",
+            SkipReason::DstCap => "dst_cap",
+            SkipReason::CooldownNode => "cooldown_node",
         }
     }
 }
@@ -67,15 +67,15 @@ impl Skip {
 #[derive(Debug, Default)]
 pub struct Rebalancer {
     next_cycle: Duration,
-    nodes: BTreeMap<NodeId, Smoothed>,
+    nodes: BTreeMap<NodeId, SmoothedUtilization>,
     /// The expiry times of the three cooldowns.
-    moved: BTreeMap<ReplicaId, Duration>,
-    targets: BTreeMap<NodeId, Duration>,
-    skips: BTreeMap<(NodeId, Skip), Duration>,
+    replica_cooldowns: BTreeMap<ReplicaId, Duration>,
+    node_cooldowns: BTreeMap<NodeId, Duration>,
+    skip_cooldowns: BTreeMap<(NodeId, SkipReason), Duration>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Smoothed {
+struct SmoothedUtilization {
     utilization: Utilization,
     hot_cycles: u32,
 }
@@ -143,7 +143,7 @@ impl Rebalancer {
         }
         let src = cluster.get(hot)?;
         // An allowed move ranks above every skip.
-        let rank = |skip: &Option<Skip>| (skip.is_none(), *skip);
+        let rank = |skip: &Option<SkipReason>| (skip.is_none(), *skip);
         let best = self
             .moves(view, &cluster, src, usage)
             .into_iter()
@@ -151,12 +151,12 @@ impl Rebalancer {
         let (mut payload, skip) = match best {
             Some((chosen, None)) => return Some(self.start_move(view, term, now, chosen)),
             Some((nearest, Some(skip))) => (nearest.payload(), skip),
-            None => (vec![("src", src.hostname.to_string())], Skip::NoCandidate),
+            None => (vec![("src", src.hostname.to_string())], SkipReason::NoCandidate),
         };
-        if self.skips.contains_key(&(hot, skip)) {
+        if self.skip_cooldowns.contains_key(&(hot, skip)) {
             return None;
         }
-        self.skips.insert((hot, skip), now + SKIP_COOLDOWN);
+        self.skip_cooldowns.insert((hot, skip), now + SKIP_COOLDOWN);
         payload.push(("reason", skip.as_str().to_owned()));
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term).audit("rebalance_skipped", payload);
@@ -165,22 +165,23 @@ impl Rebalancer {
 
     fn begin_cycle(&mut self, now: Duration, usage: &Usage) {
         self.next_cycle = now + REBALANCE_INTERVAL;
-        self.moved.retain(|_, until| *until > now);
-        self.targets.retain(|_, until| *until > now);
-        self.skips.retain(|_, until| *until > now);
+        self.replica_cooldowns.retain(|_, until| *until > now);
+        self.node_cooldowns.retain(|_, until| *until > now);
+        self.skip_cooldowns.retain(|_, until| *until > now);
         self.nodes.retain(|node, _| usage.nodes.contains_key(node));
         for (node, sample) in &usage.nodes {
             // The average starts below `HOT_THRESHOLD`, so that a brief spike after an election does not trigger a move.
-            let first = Utilization {
+            let initial = Utilization {
                 cpu: sample.cpu.min(MAX_TARGET_UTILIZATION),
                 memory: sample.memory.min(MAX_TARGET_UTILIZATION),
             };
-            let known = self.nodes.entry(*node).or_insert(Smoothed { utilization: first, hot_cycles: 0 });
-            known.utilization = known
+            let smoothed =
+                self.nodes.entry(*node).or_insert(SmoothedUtilization { utilization: initial, hot_cycles: 0 });
+            smoothed.utilization = smoothed
                 .utilization
-                .plus(REBALANCE_INTERVAL.div_duration_f64(SMOOTHING_WINDOW), sample.plus(-1.0, known.utilization));
-            known.hot_cycles =
-                if known.utilization.level() >= HOT_THRESHOLD { known.hot_cycles.saturating_add(1) } else { 0 };
+                .plus(REBALANCE_INTERVAL.div_duration_f64(SMOOTHING_WINDOW), sample.plus(-1.0, smoothed.utilization));
+            smoothed.hot_cycles =
+                if smoothed.utilization.level() >= HOT_THRESHOLD { smoothed.hot_cycles.saturating_add(1) } else { 0 };
         }
     }
 
@@ -199,7 +200,7 @@ impl Rebalancer {
         cluster: &'a Cluster<'a>,
         src: &'a ClusterNode<'a>,
         usage: &Usage,
-    ) -> Vec<(Move<'a>, Option<Skip>)> {
+    ) -> Vec<(Move<'a>, Option<SkipReason>)> {
         let moves_of = |replica: &'a ReplicaDesired| {
             let used = *usage.replicas.get(&replica.id)?;
             if view.get::<Deployment>(replica.deployment.as_str())?.status != DeploymentStatus::Active {
@@ -207,8 +208,8 @@ impl Rebalancer {
             }
             let snapshot = PlacementSnapshot::of(view, cluster, &replica.deployment)?;
             let request = snapshot.request(&replica.service, &replica.index)?;
-            let is_free = snapshot.constraints.get(&replica.service)?.is_free(request.service);
-            if !is_free || cluster.has_anonymous_volumes(replica) {
+            let is_movable = snapshot.constraints.get(&replica.service)?.is_movable(request.service);
+            if !is_movable || cluster.has_anonymous_volumes(replica) {
                 return None;
             }
             let src = self.end(src, -1.0, used)?;
@@ -216,7 +217,7 @@ impl Rebalancer {
                 cluster.nodes().filter(|node| node.id != replica.node).filter_map(|node| self.end(node, 1.0, used));
             Some(
                 ends.map(|dst| Move { replica, src, dst })
-                    .map(|option| (option, self.check(cluster, &request, &option)))
+                    .map(|candidate| (candidate, self.check(cluster, &request, &candidate)))
                     .collect::<Vec<_>>(),
             )
         };
@@ -239,10 +240,10 @@ impl Rebalancer {
         })
     }
 
-    fn check(&self, cluster: &Cluster<'_>, request: &PlacementRequest<'_>, option: &Move<'_>) -> Option<Skip> {
+    fn check(&self, cluster: &Cluster<'_>, request: &PlacementRequest<'_>, candidate: &Move<'_>) -> Option<SkipReason> {
         let service = request.service;
-        let src = option.src.node;
-        let dst = option.dst.node;
+        let src = candidate.src.node;
+        let dst = candidate.dst.node;
         let count = |node: NodeId| request.counts.get(&node).copied().unwrap_or(0);
         // Spread rebalancing would undo a move that makes the spread worse.
         let keeps_placement = count(dst.id) < count(src.id)
@@ -250,16 +251,16 @@ impl Rebalancer {
             && service.node_rules.spread_over.iter().all(|label| src.labels.get(label) == dst.labels.get(label));
         let has_capacity = dst.shortfall(&Reservation::of(service)).is_none();
         let checks = [
-            (option.relief() >= MIN_RELIEF, Skip::ReliefFloor),
-            (!self.moved.contains_key(&option.replica.id), Skip::CooldownReplica),
+            (candidate.relief() >= MIN_RELIEF, SkipReason::ReliefFloor),
+            (!self.replica_cooldowns.contains_key(&candidate.replica.id), SkipReason::CooldownReplica),
             (
-                dst.is_fit_for_balancing() && (!has_capacity || request.rejection(cluster, dst).is_none()),
-                Skip::NoEligibleDst,
+                dst.is_rebalance_target() && (!has_capacity || request.rejection(cluster, dst).is_none()),
+                SkipReason::NoEligibleDst,
             ),
-            (keeps_placement, Skip::AntiAffinity),
-            (has_capacity, Skip::ResourceLimits),
-            (option.dst.after.level() < MAX_TARGET_UTILIZATION, Skip::DstCap),
-            (!self.targets.contains_key(&dst.id), Skip::CooldownNode),
+            (keeps_placement, SkipReason::AntiAffinity),
+            (has_capacity, SkipReason::ResourceLimits),
+            (candidate.dst.after.level() < MAX_TARGET_UTILIZATION, SkipReason::DstCap),
+            (!self.node_cooldowns.contains_key(&dst.id), SkipReason::CooldownNode),
         ];
         checks.into_iter().find_map(|(passes, skip)| (!passes).then_some(skip))
     }
@@ -267,11 +268,12 @@ impl Rebalancer {
     /// Starts a start-first move. The planner completes it like any other.
     fn start_move(&mut self, view: &View, term: u64, now: Duration, chosen: Move<'_>) -> Transaction {
         let Move { replica, src, dst } = chosen;
-        self.moved.insert(replica.id.clone(), now + REPLICA_COOLDOWN);
-        self.targets.insert(dst.node.id, now + NODE_COOLDOWN);
+        self.replica_cooldowns.insert(replica.id.clone(), now + REPLICA_COOLDOWN);
+        self.node_cooldowns.insert(dst.node.id, now + NODE_COOLDOWN);
         // Update the averages now. Otherwise, they would reflect the move only after minutes, and more replicas would
         // be rescheduled in the meantime.
-        self.nodes.extend([src, dst].map(|end| (end.node.id, Smoothed { utilization: end.after, hot_cycles: 0 })));
+        self.nodes
+            .extend([src, dst].map(|end| (end.node.id, SmoothedUtilization { utilization: end.after, hot_cycles: 0 })));
         let record = ReplicaDesired {
             node: dst.node.id,
             hostname: dst.node.hostname.clone(),

@@ -47,7 +47,7 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: &'a ServiceSpec,
     pub(crate) excluded: &'a Excluded<'a>,
     /// The only node that the replica may be placed on, if any, and the reason.
-    pub(crate) bound: Option<(NodeId, BoundBy)>,
+    pub(crate) bound_node: Option<(NodeId, BoundBy)>,
     /// The service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
 }
@@ -55,7 +55,9 @@ pub(crate) struct PlacementRequest<'a> {
 impl PlacementRequest<'_> {
     /// Returns `None` if the node is eligible for the replica. Permanent reasons take precedence over temporary ones.
     pub(crate) fn rejection(&self, cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<NodeRejection> {
-        self.by_rules(cluster, node).or_else(|| by_state(cluster, node)).or_else(|| self.by_capacity(node))
+        self.reject_by_rules(cluster, node)
+            .or_else(|| reject_by_state(cluster, node))
+            .or_else(|| self.reject_by_capacity(node))
     }
 
     /// Returns the reasons of all ineligible nodes as one line.
@@ -64,12 +66,12 @@ impl PlacementRequest<'_> {
             let NodeRejection { reason, remedy } = self.rejection(cluster, node)?;
             Some(format!("{}: {reason} ({remedy})", node.hostname))
         });
-        let mut named: Vec<String> = lines.by_ref().take(MAX_LISTED_NODES).collect();
-        named.extend(lines.next().map(|_| "run `jaco explain` for the other nodes".to_owned()));
-        named.join("; ")
+        let mut shown: Vec<String> = lines.by_ref().take(MAX_LISTED_NODES).collect();
+        shown.extend(lines.next().map(|_| "run `jaco explain` for the other nodes".to_owned()));
+        shown.join("; ")
     }
 
-    fn by_rules(&self, cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<NodeRejection> {
+    fn reject_by_rules(&self, cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<NodeRejection> {
         let host = node.hostname;
         if matches!(&self.service.placement, Placement::Hosts(hosts) if !hosts.contains(host)) {
             return reject("it is not in the service's `hosts`", "add it to `hosts` in jaco.yaml");
@@ -106,20 +108,21 @@ impl PlacementRequest<'_> {
                 reject("the nodes have not checked the service's host paths yet", "the check runs after the apply")
             }
             None => {
-                let (only, by) = self.bound.filter(|(only, _)| *only != node.id)?;
-                let Some(only) = cluster.get(only) else {
+                let (required_node, bound_by) =
+                    self.bound_node.filter(|(required_node, _)| *required_node != node.id)?;
+                let Some(required_node) = cluster.get(required_node) else {
                     return reject("its data was on a node that has left the cluster", "see `jaco volume list`");
                 };
-                let remedy = match by {
+                let remedy = match bound_by {
                     BoundBy::Data => "move the data with `jaco volume move`",
                     BoundBy::Services => "move those services",
                 };
-                reject(format!("the replica must run on {}, {}", only.hostname, by.describe()), remedy)
+                reject(format!("the replica must run on {}, {}", required_node.hostname, bound_by.describe()), remedy)
             }
         }
     }
 
-    fn by_capacity(&self, node: &ClusterNode<'_>) -> Option<NodeRejection> {
+    fn reject_by_capacity(&self, node: &ClusterNode<'_>) -> Option<NodeRejection> {
         let count = self.counts.get(&node.id).copied().unwrap_or(0);
         if count > 0 && matches!(self.service.placement, Placement::Hosts(_) | Placement::Global) {
             return reject("it already runs a replica of the service (limit: one per host)", "add a host");
@@ -133,15 +136,18 @@ impl PlacementRequest<'_> {
         let shortfall = node.shortfall(&Reservation::of(self.service))?;
         let remedy = match shortfall.resource.as_str() {
             _ if !shortfall.never_fits() => {
-                format!("free up {} on the node, or reserve less", shortfall.amount(shortfall.wanted - shortfall.free))
+                format!(
+                    "free up {} on the node, or reserve less",
+                    shortfall.amount(shortfall.requested - shortfall.free)
+                )
             }
             CPUS | MEMORY => format!("reserve at most {}", shortfall.amount(shortfall.free)),
-            generic => format!("set `resources: {{{generic}: {}}}` in its jacod.yaml", shortfall.wanted),
+            generic => format!("set `resources: {{{generic}: {}}}` in its jacod.yaml", shortfall.requested),
         };
         reject(
             format!(
                 "the replica reserves {}, but only {} of {} is free",
-                shortfall.wanted_text(),
+                shortfall.format_requested(),
                 shortfall.amount(shortfall.free),
                 shortfall.amount(shortfall.total)
             ),
@@ -150,7 +156,7 @@ impl PlacementRequest<'_> {
     }
 }
 
-fn by_state(cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<NodeRejection> {
+fn reject_by_state(cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<NodeRejection> {
     let host = node.hostname;
     if node.is_cordoned || cluster.availability(node.id) == Availability::Draining {
         return reject(

@@ -45,7 +45,7 @@ impl Reservation {
     }
 
     /// Returns the amounts by which this reservation exceeds another.
-    pub(crate) fn beyond(&self, other: &Reservation) -> Reservation {
+    pub(crate) fn excess_over(&self, other: &Reservation) -> Reservation {
         Reservation(
             self.0
                 .iter()
@@ -63,18 +63,18 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn add(&mut self, need: &Reservation) {
+    pub(crate) fn add(&mut self, reservation: &Reservation) {
         self.replicas += 1;
-        self.change(need, u64::saturating_add);
+        self.change(reservation, u64::saturating_add);
     }
 
-    pub(crate) fn remove(&mut self, need: &Reservation) {
+    pub(crate) fn remove(&mut self, reservation: &Reservation) {
         self.replicas = self.replicas.saturating_sub(1);
-        self.change(need, u64::saturating_sub);
+        self.change(reservation, u64::saturating_sub);
     }
 
-    fn change(&mut self, need: &Reservation, operation: fn(u64, u64) -> u64) {
-        for (name, amount) in &need.0 {
+    fn change(&mut self, reservation: &Reservation, operation: fn(u64, u64) -> u64) {
+        for (name, amount) in &reservation.0 {
             let reserved = self.reserved.entry(name.clone()).or_default();
             *reserved = operation(*reserved, *amount);
         }
@@ -82,13 +82,13 @@ impl Load {
 
     /// Returns a resource that is insufficient for another replica, preferring one that would be insufficient even on
     /// an empty node.
-    pub(crate) fn shortfall(&self, need: &Reservation, capacity: &Amounts) -> Option<Shortfall> {
-        let shortfalls = need.0.iter().filter_map(|(name, &wanted)| {
+    pub(crate) fn shortfall(&self, reservation: &Reservation, capacity: &Amounts) -> Option<Shortfall> {
+        let shortfalls = reservation.0.iter().filter_map(|(name, &requested)| {
             // Every node has CPUs and memory, even before it has reported how much.
             let total =
                 capacity.get(name).copied().unwrap_or(if name == CPUS || name == MEMORY { u64::MAX } else { 0 });
             let free = total.saturating_sub(self.reserved.get(name).copied().unwrap_or(0));
-            (wanted > free).then(|| Shortfall { resource: name.clone(), wanted, free, total })
+            (requested > free).then(|| Shortfall { resource: name.clone(), requested, free, total })
         });
         shortfalls.max_by_key(Shortfall::never_fits)
     }
@@ -98,7 +98,7 @@ impl Load {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortfall {
     pub(crate) resource: String,
-    pub(crate) wanted: u64,
+    pub(crate) requested: u64,
     pub(crate) free: u64,
     pub(crate) total: u64,
 }
@@ -106,7 +106,7 @@ pub(crate) struct Shortfall {
 impl Shortfall {
     /// Whether the replica would not fit even if the node were empty.
     pub(crate) fn never_fits(&self) -> bool {
-        self.wanted > self.total
+        self.requested > self.total
     }
 
     /// Formats an amount of the resource, always in the same unit so that amounts are easy to compare.
@@ -119,13 +119,13 @@ impl Shortfall {
     }
 
     /// Formats the requested amount with the resource name.
-    pub(crate) fn wanted_text(&self) -> String {
+    pub(crate) fn format_requested(&self) -> String {
         let name = match self.resource.as_str() {
             MEMORY => "of memory",
-            CPUS if self.wanted == 1_000_000_000 => "core",
+            CPUS if self.requested == 1_000_000_000 => "core",
             CPUS => "cores",
             generic => generic,
         };
-        format!("{} {name}", self.amount(self.wanted))
+        format!("{} {name}", self.amount(self.requested))
     }
 }

@@ -108,22 +108,22 @@ use crate::facts::millis;
 
 /// The number of a service's replicas in each condition. Every replica is counted exactly once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Health {
+pub(crate) struct ReplicaCounts {
     /// Serving with an earlier spec.
     pub(crate) outdated: u32,
     /// Undergoing health verification, or about to start.
     pub(crate) starting: u32,
     /// Serving with the new spec, after passing health verification.
-    pub(crate) good: u32,
+    pub(crate) verified: u32,
     /// Failed health verification.
     pub(crate) failed: u32,
     /// Down for a reason unrelated to the new spec.
     pub(crate) down: u32,
 }
 
-impl Health {
+impl ReplicaCounts {
     pub(crate) fn total(self) -> u32 {
-        self.outdated + self.starting + self.good + self.failed + self.down
+        self.outdated + self.starting + self.verified + self.failed + self.down
     }
 }
 
@@ -147,37 +147,37 @@ pub(crate) enum Decision {
     Complete,
 }
 
-pub(crate) fn next(rollout: &Rollout, policy: &RolloutPolicy, health: Health, now_ms: u64) -> Decision {
+pub(crate) fn next_step(rollout: &Rollout, policy: &RolloutPolicy, counts: ReplicaCounts, now_ms: u64) -> Decision {
     if rollout.state != RolloutState::InProgress {
         return Decision::Wait;
     }
     let too_many_failed =
-        u64::from(health.failed) * 1000 > u64::from(health.total()) * u64::from(policy.max_failure_permille);
+        u64::from(counts.failed) * 1000 > u64::from(counts.total()) * u64::from(policy.max_failure_permille);
     match policy.failure_action {
         FailureAction::Rollback if too_many_failed => return Decision::Abort,
         FailureAction::Pause if too_many_failed => return Decision::Pause,
         FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => {}
     }
-    if health.down > 0 {
+    if counts.down > 0 {
         return Decision::Hold;
     }
     // Even with `failure_action: continue`, an update does not complete until one of its replicas works. Otherwise, a
     // broken revision would become the last stable revision.
-    let has_only_failed = health.failed > 0 && health.failed == health.total();
-    if health.starting > 0 || has_only_failed {
+    let has_only_failed = counts.failed > 0 && counts.failed == counts.total();
+    if counts.starting > 0 || has_only_failed {
         return Decision::Wait;
     }
-    if health.outdated == 0 {
+    if counts.outdated == 0 {
         return Decision::Complete;
     }
     // A time in the future was written by a leader whose clock was ahead. In that case, the delay restarts.
     let since_ms = rollout.batch_ended_at_ms.map_or(now_ms, |ended| ended.min(now_ms));
     let until_ms = since_ms.saturating_add(policy.delay.map_or(0, millis));
-    if now_ms < until_ms && health.outdated < health.total() {
+    if now_ms < until_ms && counts.outdated < counts.total() {
         return Decision::Delay { since_ms, until_ms };
     }
     Decision::Replace(match policy.parallelism {
-        Some(0) => health.outdated,
-        given => given.unwrap_or(1),
+        Some(0) => counts.outdated,
+        parallelism => parallelism.unwrap_or(1),
     })
 }

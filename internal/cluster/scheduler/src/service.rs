@@ -27,7 +27,7 @@ use crate::facts::Facts;
 use crate::placement::{self, Placer};
 use crate::rejection::{BoundBy, PlacementRequest};
 use crate::resources::Reservation;
-use crate::service_plan::{Change, Obstacle, PlannedReplica, Put, ServicePlan};
+use crate::service_plan::{Change, CreateBlocker, PlannedReplica, Put, ServicePlan};
 
 /// The input for planning a service.
 pub(crate) struct ServiceInput<'a, 'p> {
@@ -50,8 +50,8 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) awaits_migration: bool,
     /// Whether a route or a published port forwards to the service.
     pub(crate) receives_requests: bool,
-    /// See [`DeploymentUpdate::takes_over`].
-    pub(crate) takes_over: bool,
+    /// See [`DeploymentUpdate::takes_over_traffic`].
+    pub(crate) takes_over_traffic: bool,
     /// All services of the deployment.
     pub(crate) services: &'a BTreeMap<ServiceName, ServiceSpec>,
 }
@@ -64,7 +64,7 @@ struct Instance<'a> {
     /// The replica index, or 0 for a global service.
     number: u32,
     /// The node, for a global service.
-    pinned: Option<NodeId>,
+    pinned_node: Option<NodeId>,
     replica: Option<ExistingReplica<'a>>,
 }
 
@@ -77,7 +77,7 @@ struct ExistingReplica<'a> {
     /// Whether it stays on its node.
     stays: bool,
     /// Whether it was observed running on a live node.
-    serves: bool,
+    is_serving: bool,
 }
 
 impl ExistingReplica<'_> {
@@ -90,8 +90,8 @@ impl ExistingReplica<'_> {
     }
 
     /// Whether the replica is serving and has passed health verification, or has completed.
-    fn is_good(&self) -> bool {
-        (self.serves && !self.is_verifying()) || is_completed(self.observed)
+    fn is_verified(&self) -> bool {
+        (self.is_serving && !self.is_verifying()) || is_completed(self.observed)
     }
 
     /// Returns the revision of the container that receives the replica's requests, which is the old container until the
@@ -103,7 +103,7 @@ impl ExistingReplica<'_> {
     /// Whether the container can be stopped without losing capacity, because it is not serving or its predecessor still
     /// is.
     fn can_stop_safely(&self) -> bool {
-        !self.serves
+        !self.is_serving
             || (self.stays && self.is_verifying() && self.observed.is_some_and(|observed| observed.outgoing.is_some()))
     }
 }
@@ -124,21 +124,21 @@ pub(crate) fn plan_service<'a>(
     cluster: &mut Cluster<'_>,
     existing: &[&'a ReplicaDesired],
 ) -> ServicePlan<'a> {
-    let wanted = match input.spec.placement {
+    let desired_replicas = match input.spec.placement {
         Placement::Global => None,
         Placement::Spread | Placement::Pack | Placement::Hosts(_) => Some(input.spec.replicas),
     };
     let mut planner = ServicePlanner {
         input,
         hash: input.spec.hash(),
-        order: if input.constraints.is_awaited { ReplaceOrder::StopFirst } else { input.spec.move_order() },
+        order: if input.constraints.is_awaited { ReplaceOrder::StopFirst } else { input.spec.reschedule_order() },
         policy: input.update.policy(input.spec),
-        need: Reservation::of(input.spec),
+        reservation: Reservation::of(input.spec),
         colocation: ColocationRules::new(&input.colocated),
-        plan: ServicePlan { wanted, ..ServicePlan::default() },
+        plan: ServicePlan { desired_replicas, ..ServicePlan::default() },
         waiting: 0,
         moving: BTreeSet::new(),
-        staying: BTreeMap::new(),
+        replicas_per_node: BTreeMap::new(),
     };
     if input.deployment.outcomes.skipped.get(input.name) == Some(&planner.hash) {
         planner.plan_skipped(cluster, existing);
@@ -148,7 +148,7 @@ pub(crate) fn plan_service<'a>(
     let [existing, old_copies, standbys] = [ReplicaRole::Current, ReplicaRole::OldCopy, ReplicaRole::Spare]
         .map(|role| Vec::from_iter(existing.iter().copied().filter(|record| record.role == role)));
     let (instances, surplus) = planner.instances(cluster, &existing);
-    planner.drop_surplus(cluster, &instances, surplus);
+    planner.remove_surplus(cluster, &instances, surplus);
     planner.finish_moves(cluster, &instances, old_copies);
     let kept = instances
         .iter()
@@ -157,14 +157,14 @@ pub(crate) fn plan_service<'a>(
         .map(|replica| replica.record.node);
     // A replica from a lost node may use the capacity reserved by its standby, which is removed as soon as the replica
     // is serving.
-    let has_lost = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
-    let reclaimable = if has_lost { &standbys[..] } else { &[] };
+    let has_lost_replica = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
+    let reclaimable = if has_lost_replica { &standbys[..] } else { &[] };
     let reclaimed: Vec<_> =
         reclaimable.iter().map(|standby| (standby.node, Reservation::of_replica(input.view, standby))).collect();
-    reclaimed.iter().for_each(|(node, need)| cluster.remove_load(*node, need));
+    reclaimed.iter().for_each(|(node, reservation)| cluster.remove_load(*node, reservation));
     let mut placer = Placer::new(input.spec, cluster, kept);
     planner.plan_instances(cluster, &mut placer, &instances);
-    reclaimed.iter().for_each(|(node, need)| cluster.add_load(*node, need));
+    reclaimed.iter().for_each(|(node, reservation)| cluster.add_load(*node, reservation));
     planner.plan_standbys(cluster, &mut placer, &instances, standbys);
     planner.plan
 }
@@ -175,7 +175,7 @@ struct ServicePlanner<'a, 'i, 'p> {
     /// The replacement order for rescheduling between nodes.
     order: ReplaceOrder,
     policy: RolloutPolicy,
-    need: Reservation,
+    reservation: Reservation,
     colocation: ColocationRules,
     plan: ServicePlan<'a>,
     /// The number of missing replicas that must wait until an earlier container is gone.
@@ -183,7 +183,7 @@ struct ServicePlanner<'a, 'i, 'p> {
     /// The indexes of the replicas that have an old copy on another node, or had one until this pass.
     moving: BTreeSet<u32>,
     /// The number of replicas found on each node so far. Counted only with `max_replicas_per_node`.
-    staying: BTreeMap<NodeId, u32>,
+    replicas_per_node: BTreeMap<NodeId, u32>,
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
@@ -206,7 +206,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                     }
                 }
                 (Some(replica), _, Some((moved, node))) if moved == position => {
-                    cluster.add_load(node, &self.need);
+                    cluster.add_load(node, &self.reservation);
                     self.audit_move("rebalance_moved", cluster, replica.record, node, "levelling");
                     self.move_to(cluster, replica, node);
                 }
@@ -214,16 +214,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             }
         }
         let constraints = &self.input.constraints;
-        let missing_data = |instance: &&Instance<'a>| match instance.pinned {
+        let missing_data = |instance: &&Instance<'a>| match instance.pinned_node {
             Some(node) => constraints.waiting_nodes.get(&node),
             None => constraints.missing_data(instance.number).or(constraints.waiting_nodes.values().next()),
         };
-        if let Some(why) = unplaced.iter().find_map(missing_data) {
-            self.plan.obstacle = Some(Obstacle::DataMissing(why.clone()));
+        if let Some(reason) = unplaced.iter().find_map(missing_data) {
+            self.plan.blocker = Some(CreateBlocker::DataMissing(reason.clone()));
         }
         let count = unplaced.len() - self.waiting;
-        let nowhere_to_run = self.input.spec.placement == Placement::Global && self.plan.replicas.is_empty();
-        if self.plan.obstacle.is_none() && (count > 0 || nowhere_to_run) {
+        let has_no_node = self.input.spec.placement == Placement::Global && self.plan.replicas.is_empty();
+        if self.plan.blocker.is_none() && (count > 0 || has_no_node) {
             let bound = unplaced
                 .iter()
                 .find_map(|instance| Some((self.data_node(instance)?, BoundBy::Data)))
@@ -231,10 +231,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let request = PlacementRequest {
                 service: self.input.spec,
                 excluded: &self.input.constraints.excluded,
-                bound,
+                bound_node: bound,
                 counts: placer.counts.clone(),
             };
-            self.plan.obstacle = Some(Obstacle::Shortage(placement::shortage(&request, cluster, count)));
+            self.plan.blocker =
+                Some(CreateBlocker::Unplaceable(placement::placement_failure(&request, cluster, count)));
         }
     }
 
@@ -265,7 +266,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn create(&mut self, cluster: &Cluster<'_>, instance: &Instance<'a>, node: NodeId) {
         let Some(hostname) = cluster.get(node).map(|node| node.hostname.clone()) else { return };
         let last_stable = self.last_stable_while_frozen(instance);
-        let trial = if last_stable.is_some() { None } else { self.verification() };
+        let verification = if last_stable.is_some() { None } else { self.verification() };
         let waiting_on = if last_stable.is_some() { Vec::new() } else { self.input.unmet.clone() };
         let (revision, spec_hash) =
             last_stable.unwrap_or_else(|| (self.input.deployment.active_revision, self.hash.clone()));
@@ -283,7 +284,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             attempt: self.input.deployment.attempt,
             order: self.replace_order(),
             waiting_on,
-            trial,
+            trial: verification,
             outgoing_revision: None,
         };
         self.put(cluster, Put { record, placed: Some(node), old_copy: None, slot: None }, true);
@@ -299,12 +300,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         replica: &ExistingReplica<'a>,
     ) -> bool {
         let before = Reservation::of_replica(self.input.view, replica.record);
-        let fits =
-            cluster.get(replica.record.node).is_some_and(|node| node.shortfall(&self.need.beyond(&before)).is_none());
+        let fits = cluster
+            .get(replica.record.node)
+            .is_some_and(|node| node.shortfall(&self.reservation.excess_over(&before)).is_none());
         if replica.stays && fits && self.input.constraints.missing_data(instance.number).is_none() {
             cluster.remove_load(replica.record.node, &before);
-            cluster.add_load(replica.record.node, &self.need);
-            let record = self.renewed(cluster, replica, replica.record.node);
+            cluster.add_load(replica.record.node, &self.reservation);
+            let record = self.recreated_record(cluster, replica, replica.record.node);
             self.put(cluster, Put { record, placed: None, old_copy: None, slot: None }, true);
             return true;
         }
@@ -312,8 +314,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         // A replica that no longer fits on its node is rescheduled only if it has no data there.
         let may_leave = !replica.stays
             || (self.input.spec.reschedule != jaco_types::Reschedule::Never
-                && !cluster.keeps_data(self.input.spec, replica.record));
-        let placed = placer.place(cluster, instance.number, |node| may_leave && self.may_go_to(owner, instance, node));
+                && !cluster.is_stateful(self.input.spec, replica.record));
+        let placed =
+            placer.place(cluster, instance.number, |node| may_leave && self.may_place_on(owner, instance, node));
         let Some(node) = placed else {
             self.refresh(cluster, replica);
             return false;
@@ -331,7 +334,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the record for a replica that gets a new container on `node`. It has the active revision's settings
     /// unless the rollout is frozen.
-    fn renewed(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) -> ReplicaDesired {
+    fn recreated_record(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) -> ReplicaDesired {
         let hostname = cluster.get(node).map_or_else(|| replica.record.hostname.clone(), |node| node.hostname.clone());
         if !replica.same_spec && self.is_frozen() {
             return ReplicaDesired {
@@ -388,10 +391,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Returns the health verification request for a container that is kept. The request is never added to an existing
     /// container, and is removed once the container has passed and the rollout has ended.
     fn remaining_verification(&self, replica: &ExistingReplica<'a>) -> Option<HealthVerification> {
-        let own = replica.record.trial?;
+        let existing = replica.record.trial?;
         match self.verification() {
-            Some(of_rollout) => Some(of_rollout),
-            None if replica.is_verifying() => Some(own),
+            Some(from_rollout) => Some(from_rollout),
+            None if replica.is_verifying() => Some(existing),
             None => None,
         }
     }
@@ -399,11 +402,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Returns the dependencies that an existing replica waits for. Dependencies only delay a start: once they are met,
     /// the replica waits again only if it is not running when a new attempt begins.
     fn waiting_on(&self, replica: &ExistingReplica<'a>) -> Vec<ServiceName> {
-        let runs = replica.observed.is_some_and(|observed| {
+        let is_running = replica.observed.is_some_and(|observed| {
             matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Completed)
         });
         let new_attempt = replica.record.attempt != self.input.deployment.attempt;
-        if runs || (replica.record.waiting_on.is_empty() && !new_attempt) {
+        if is_running || (replica.record.waiting_on.is_empty() && !new_attempt) {
             Vec::new()
         } else if new_attempt {
             self.input.unmet.clone()

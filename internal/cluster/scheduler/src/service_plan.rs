@@ -10,7 +10,7 @@ use jaco_types::{
     ErrorCode, ExclusiveSlot, NodeId, ReplicaDesired, ReplicaId, ReplicaState, Rollout, ServiceName, Stored,
 };
 
-use crate::placement::Shortage;
+use crate::placement::PlacementFailure;
 
 /// A service's plan for this pass.
 #[derive(Debug, Default)]
@@ -18,21 +18,21 @@ pub(crate) struct ServicePlan<'a> {
     /// The service's replicas after the pass, sorted by index.
     pub(crate) replicas: Vec<PlannedReplica<'a>>,
     pub(crate) changes: Vec<Change>,
-    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) blocker: Option<CreateBlocker>,
     /// Unmet dependencies that hold back the replacement of a running replica.
-    pub(crate) held_for: Vec<ServiceName>,
+    pub(crate) blocked_by: Vec<ServiceName>,
     /// Whether something must stop before the service converges: a replica from an earlier placement mode or node that
     /// is still serving, or a container that must be gone before its successor is created.
     pub(crate) has_leftovers: bool,
     /// The configured replica count, or `None` for a global service.
-    pub(crate) wanted: Option<u32>,
+    pub(crate) desired_replicas: Option<u32>,
     /// The nodes whose data is abandoned in this pass, by the index of the replica that leaves.
     pub(crate) abandoned_data: BTreeMap<u32, NodeId>,
     /// Whether a standby replica or a spread rebalancing move is currently impossible, but a change elsewhere may make
     /// it possible.
     pub(crate) needs_another_pass: bool,
     /// When the lease that one of the replicas is waiting for expires.
-    pub(crate) again_at: Option<Duration>,
+    pub(crate) lease_expires_at: Option<Duration>,
     /// When to plan again, on the wall clock.
     pub(crate) wake_at_ms: Option<u64>,
     /// Whether the service is global and the update leaves it no eligible node. Its replicas are then kept, and the
@@ -87,7 +87,7 @@ pub(crate) struct PlannedReplica<'a> {
 impl PlannedReplica<'_> {
     /// Whether the replica has the active revision, and is either running after passing health verification or has
     /// completed.
-    pub(crate) fn works(&self) -> bool {
+    pub(crate) fn is_working(&self) -> bool {
         self.is_current
             && !self.is_verifying
             && matches!(self.state, Some(ReplicaState::Running | ReplicaState::Completed))
@@ -131,9 +131,9 @@ pub(crate) struct Put {
 
 /// Why a replica that should exist cannot be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum CreateBlocker {
     /// No node is eligible.
-    Shortage(Shortage),
+    Unplaceable(PlacementFailure),
     /// Its data is unavailable, for this reason.
     DataMissing(String),
     /// Its id belongs to a replica of another service or deployment.

@@ -10,22 +10,24 @@ use jaco_types::{
 };
 
 use crate::affinity::groups;
-use crate::data::{follows_paths, foreign_writers, node_name};
+use crate::data::{foreign_writers, is_bound_by_paths, node_name};
 
 /// Returns the warnings for a spec. Warnings that follow from the files alone are shown only once, so they are omitted
 /// if they also apply to the active revision.
 pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
-    let known = view.active_spec(&spec.name).map(of_files).unwrap_or_default();
-    let new = of_files(spec).into_iter().filter(|(subject, _)| known.iter().all(|(old, _)| old != subject));
+    let active_warnings = view.active_spec(&spec.name).map(manifest_warnings).unwrap_or_default();
+    let new = manifest_warnings(spec)
+        .into_iter()
+        .filter(|(subject, _)| active_warnings.iter().all(|(old, _)| old != subject));
     new.map(|(_, warning)| warning)
-        .chain(running_apart(view, spec))
-        .chain(bound_by_other_deployments(view, spec))
+        .chain(split_path_warnings(view, spec))
+        .chain(foreign_path_warnings(view, spec))
         .collect()
 }
 
 /// Returns a host path that both services mount and at least one of them writes to.
-fn shared_path<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str> {
-    let mut shared = one.data_paths().filter(|(own, writes)| {
+fn shared_path<'a>(first: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str> {
+    let mut shared = first.data_paths().filter(|(own, writes)| {
         other.data_paths().any(|(path, other_writes)| (*writes || other_writes) && paths_overlap(own, path))
     });
     shared.next().map(|(path, _)| path)
@@ -35,22 +37,24 @@ type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 
 /// Returns each pair of services that share a host path, with that path. Global services are omitted, because they run
 /// on every node and are never separated from the other service.
-fn pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
+fn path_sharing_pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
     let binds =
         |(_, service): &Service<'_>| service.placement != Placement::Global && service.data_paths().next().is_some();
     let services = Vec::from_iter(spec.services.iter().filter(binds));
-    let all =
-        services.iter().flat_map(|one| services.iter().filter(|other| one.0 < other.0).map(|other| (*one, *other)));
-    all.filter_map(|(one, other)| Some((one, other, shared_path(one.1, other.1)?))).collect()
+    let all = services
+        .iter()
+        .flat_map(|first| services.iter().filter(|other| first.0 < other.0).map(|other| (*first, *other)));
+    all.filter_map(|(first, other)| Some((first, other, shared_path(first.1, other.1)?))).collect()
 }
 
 /// Returns the warnings that follow from the files alone, each with a key that identifies its subject.
-fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
+fn manifest_warnings(spec: &DeploymentSpec) -> Vec<(String, String)> {
     let mut warnings = Vec::new();
-    for ((name, one), (other_name, other), path) in pairs(spec) {
-        let on_same_hosts = !one.placement.is_free() && one.placement == other.placement;
-        let on_a_share = [one, other].iter().all(|service| service.placement.is_free() && !follows_paths(service));
-        if !(on_same_hosts || on_a_share || (follows_paths(one) && follows_paths(other))) {
+    for ((name, first), (other_name, other), path) in path_sharing_pairs(spec) {
+        let on_same_hosts = !first.placement.is_automatic() && first.placement == other.placement;
+        let uses_network_share =
+            [first, other].iter().all(|service| service.placement.is_automatic() && !is_bound_by_paths(service));
+        if !(on_same_hosts || uses_network_share || (is_bound_by_paths(first) && is_bound_by_paths(other))) {
             let text = format!(
                 "{name} and {other_name} share {path}, but `hosts` or `reschedule: always` may place them on \
                  different nodes, where they would see different files; give both services the same setting"
@@ -59,9 +63,9 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         }
     }
     let groups = groups(spec, true);
-    for (name, service) in spec.services.iter().filter(|(_, service)| service.placement.is_free()) {
-        let may_have_several = service.replicas > 1 || service.autoscale.is_some();
-        if !may_have_several {
+    for (name, service) in spec.services.iter().filter(|(_, service)| service.placement.is_automatic()) {
+        let may_have_multiple_replicas = service.replicas > 1 || service.autoscale.is_some();
+        if !may_have_multiple_replicas {
             continue;
         }
         let Some(group) = groups.get(name) else { continue };
@@ -78,16 +82,19 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         );
         warnings.push((name.to_string(), text));
     }
-    warnings.extend(spec.services.iter().filter_map(|service| shared_by_accident(spec, service)));
-    warnings.extend(spec.services.iter().flat_map(|service| volumes_to_leave(spec, service)));
+    warnings.extend(spec.services.iter().filter_map(|service| node_named_data_warning(spec, service)));
+    warnings.extend(spec.services.iter().flat_map(|service| disposable_volume_warnings(spec, service)));
     warnings
 }
 
 /// Warns about a volume or host path whose name contains the node placeholder but no replica index. Two replicas on the
 /// same node would share it.
-fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
-    let has_several = service.replicas > 1 || service.autoscale.is_some();
-    if !has_several || !service.placement.is_free() || service.node_rules.max_replicas_per_node == Some(1) {
+fn node_named_data_warning(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
+    let has_multiple_replicas = service.replicas > 1 || service.autoscale.is_some();
+    if !has_multiple_replicas
+        || !service.placement.is_automatic()
+        || service.node_rules.max_replicas_per_node == Some(1)
+    {
         return None;
     }
     let mut written = service.container.mounts.iter().filter_map(|mount| match mount {
@@ -98,7 +105,7 @@ fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Op
         }
     });
     let has_node = |data: &str| Placeholder::find(data).any(|(_, found)| found == Placeholder::Node);
-    let data = written.find(|data| has_node(data) && !Placeholder::is_numbered(data))?;
+    let data = written.find(|data| has_node(data) && !Placeholder::varies_by_replica(data))?;
     let text = format!(
         "if replicas of {name} end up on the same node, for example after a drain or a node failure, they all write \
          to {data}, which would corrupt a database; add `{{{{ .Replica.Index }}}}` to that name, or set \
@@ -109,7 +116,7 @@ fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Op
 
 /// Warns about each volume that a replica with `reschedule: always` loses when it is rescheduled. Network shares are
 /// exempt, because they are the same on all nodes.
-fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<(String, String)> {
+fn disposable_volume_warnings(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<(String, String)> {
     if service.reschedule != Reschedule::Always || service.placement == Placement::Global {
         return Vec::new();
     }
@@ -133,20 +140,25 @@ fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<
 
 /// Warns about services that share a host path but run on different nodes, because running replicas are not rescheduled
 /// for a shared path.
-fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+fn split_path_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let hosts = |name: &ServiceName| -> BTreeSet<&str> {
         let replicas = view.list_prefix::<ReplicaDesired>(spec.name.as_str());
         let own = replicas.filter(|replica| replica.deployment == spec.name && replica.service == *name);
         own.filter(|replica| replica.role == ReplicaRole::Current).map(|replica| replica.hostname.as_str()).collect()
     };
     let mut warnings = Vec::new();
-    for ((name, one), (other_name, other), path) in pairs(spec) {
-        let here = hosts(name);
-        let there = hosts(other_name);
-        if follows_paths(one) && follows_paths(other) && !here.is_empty() && !there.is_empty() && here != there {
-            let [here, there] = [here, there].map(|hosts| Vec::from_iter(hosts).join(", "));
+    for ((name, first), (other_name, other), path) in path_sharing_pairs(spec) {
+        let first_hosts = hosts(name);
+        let second_hosts = hosts(other_name);
+        if is_bound_by_paths(first)
+            && is_bound_by_paths(other)
+            && !first_hosts.is_empty()
+            && !second_hosts.is_empty()
+            && first_hosts != second_hosts
+        {
+            let [first_hosts, second_hosts] = [first_hosts, second_hosts].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(
-                "{name} runs on {here} and {other_name} runs on {there}, so each has its own {path}; JACO does not \
+                "{name} runs on {first_hosts} and {other_name} runs on {second_hosts}, so each has its own {path}; JACO does not \
                  co-locate them automatically, so merge the files on one node and pin both services to it"
             ));
         }
@@ -156,15 +168,17 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
 
 /// Warns about replicas that are placed according to another deployment's host path. The warning appears when a service
 /// gains the bind mount or a second replica.
-fn bound_by_other_deployments(view: &View, spec: &DeploymentSpec) -> Vec<String> {
-    let has_several =
-        |service: &ServiceSpec| follows_paths(service) && (service.replicas > 1 || service.autoscale.is_some());
+fn foreign_path_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+    let has_multiple_replicas =
+        |service: &ServiceSpec| is_bound_by_paths(service) && (service.replicas > 1 || service.autoscale.is_some());
     let warning = |(name, service): Service<'_>| {
         let before = view
             .active_spec(&spec.name)
             .and_then(|active| active.services.get(name))
-            .filter(|before| has_several(before));
-        let is_new = |path: &str| before.is_none_or(|before| before.data_paths().all(|(known, _)| known != path));
+            .filter(|before| has_multiple_replicas(before));
+        let is_new = |path: &str| {
+            before.is_none_or(|before| before.data_paths().all(|(active_warnings, _)| active_warnings != path))
+        };
         let mut new_paths = service.data_paths().filter(|(path, _)| is_new(path));
         let (path, (writer, node)) =
             new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, (name, path)).next()?)))?;
@@ -177,5 +191,5 @@ fn bound_by_other_deployments(view: &View, spec: &DeploymentSpec) -> Vec<String>
             writer.service
         ))
     };
-    spec.services.iter().filter(|(_, service)| has_several(service)).filter_map(warning).collect()
+    spec.services.iter().filter(|(_, service)| has_multiple_replicas(service)).filter_map(warning).collect()
 }

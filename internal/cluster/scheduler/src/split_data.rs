@@ -19,16 +19,16 @@ use crate::databases::{is_database_directory, is_database_image};
 use crate::error::{DuplicateDatabase, SplitDatabase};
 
 /// A volume or a host path that a service writes to.
-struct Written {
+struct WritableData {
     /// Its name in messages.
     name: String,
     /// Its path in the container.
     target: String,
-    kind: WrittenKind,
+    kind: DataKind,
 }
 
 #[derive(PartialEq, Eq)]
-enum WrittenKind {
+enum DataKind {
     /// A volume with the same name for all replicas.
     Volume,
     Anonymous,
@@ -39,7 +39,7 @@ enum WrittenKind {
 }
 
 /// A service in a new revision.
-struct Change<'a> {
+struct ServiceUpdate<'a> {
     view: &'a View,
     spec: &'a DeploymentSpec,
     name: &'a ServiceName,
@@ -53,15 +53,17 @@ struct Change<'a> {
 pub fn check_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     // `reschedule: always` declares the data disposable, like that of a cache.
     let keeps_data = |service: &ServiceSpec| service.reschedule != Reschedule::Always;
-    for change in changes(view, spec).filter(|change| keeps_data(change.service) && change.grows() && change.exists()) {
-        let is_split = |data: &Written| data.kind != WrittenKind::PerReplica && change.is_database(data);
-        if let Some(data) = change.written().into_iter().find(is_split) {
-            return Err(SplitDatabase { service: change.name.clone(), data: data.name }.into());
+    for update in service_updates(view, spec)
+        .filter(|update| keeps_data(update.service) && update.becomes_multi_replica() && update.exists())
+    {
+        let is_split = |data: &WritableData| data.kind != DataKind::PerReplica && update.is_database(data);
+        if let Some(data) = update.written().into_iter().find(is_split) {
+            return Err(SplitDatabase { service: update.name.clone(), data: data.name }.into());
         }
     }
-    for change in changes(view, spec).filter(|change| change.copies().next().is_some()) {
-        if let Some((other, data)) = change.new_duplicate(|other| keeps_data(change.service) || keeps_data(other)) {
-            return Err(DuplicateDatabase { services: [other.clone(), change.name.clone()], data }.into());
+    for update in service_updates(view, spec).filter(|update| update.copies().next().is_some()) {
+        if let Some((other, data)) = update.new_duplicate(|other| keeps_data(update.service) || keeps_data(other)) {
+            return Err(DuplicateDatabase { services: [other.clone(), update.name.clone()], data }.into());
         }
     }
     Ok(())
@@ -69,18 +71,18 @@ pub fn check_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), Us
 
 /// Returns the warnings for stateful services that this spec scales up, scales down, or runs twice on the same files.
 pub fn scaling_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
-    let warnings = |change: Change<'_>| {
-        [change.scale_up_warning(), change.duplicate_warning()]
+    let warnings = |update: ServiceUpdate<'_>| {
+        [update.scale_up_warning(), update.duplicate_warning()]
             .into_iter()
             .flatten()
-            .chain(change.scale_down_warnings())
+            .chain(update.scale_down_warnings())
     };
-    changes(view, spec).flat_map(warnings).collect()
+    service_updates(view, spec).flat_map(warnings).collect()
 }
 
-fn changes<'a>(view: &'a View, spec: &'a DeploymentSpec) -> impl Iterator<Item = Change<'a>> {
+fn service_updates<'a>(view: &'a View, spec: &'a DeploymentSpec) -> impl Iterator<Item = ServiceUpdate<'a>> {
     let services = spec.services.iter().filter(|(_, service)| service.job.is_none() && service.sandbox.is_none());
-    services.map(move |(name, service)| Change { view, spec, name, service })
+    services.map(move |(name, service)| ServiceUpdate { view, spec, name, service })
 }
 
 /// Returns the maximum number of replicas that a service can have, including after a `start` or through autoscaling.
@@ -96,13 +98,13 @@ fn max_replicas(service: &ServiceSpec) -> u32 {
 }
 
 /// Returns the mount on which both services run the same database, regardless of which one has additional mounts.
-fn duplicate_database_mount<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a Mount> {
-    shared_database(one, other).or_else(|| shared_database(other, one))
+fn duplicate_database_mount<'a>(first: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a Mount> {
+    shared_database(first, other).or_else(|| shared_database(other, first))
 }
 
 /// Returns the mount that stores the database of `first`, if `other` runs the same database. A service with a different
 /// command may be a client, such as a backup.
-fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
+fn shared_database<'a>(first: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
     let invocation = |service: &ServiceSpec| {
         let ContainerSpec { image, entrypoint, command, .. } = &service.container;
         (repository_and_tag(image).0.to_owned(), entrypoint.clone(), command.clone())
@@ -110,40 +112,40 @@ fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a 
     let is_shared = |mount: &&Mount| other.container.mounts.contains(mount);
     let is_named = |mount: &&Mount| matches!(mount, Mount::Volume { .. } | Mount::Bind { .. });
     let written = || {
-        let mounts = one.container.mounts.iter().filter(is_named);
+        let mounts = first.container.mounts.iter().filter(is_named);
         mounts.filter(|mount| mount.is_writable_state() && is_data_path(mount.target()))
     };
     // Two databases with separate data may share a directory for dumps. An anonymous volume may merely mask the default
     // directory.
-    let mut deliberate = other.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
-    let has_directory = deliberate.any(|mount| is_database_directory(mount.target()));
+    let mut explicit_mounts = other.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
+    let has_directory = explicit_mounts.any(|mount| is_database_directory(mount.target()));
     let shares_all =
-        is_database_image(&one.container.image) && !has_directory && written().all(|mount| is_shared(&mount));
+        is_database_image(&first.container.image) && !has_directory && written().all(|mount| is_shared(&mount));
     let directory = written().filter(is_shared).find(|mount| is_database_directory(mount.target()));
     let mount = directory.or_else(|| written().next().filter(|_| shares_all));
-    mount.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && invocation(one) == invocation(other))
+    mount.filter(|_| max_replicas(first) > 0 && max_replicas(other) > 0 && invocation(first) == invocation(other))
 }
 
-impl Change<'_> {
+impl ServiceUpdate<'_> {
     /// Returns an earlier service in the spec that runs the same database on the same volume, unless that is already
     /// the case in the active revision.
-    fn new_duplicate(&self, counts: impl Fn(&ServiceSpec) -> bool) -> Option<(&ServiceName, String)> {
+    fn new_duplicate(&self, is_relevant: impl Fn(&ServiceSpec) -> bool) -> Option<(&ServiceName, String)> {
         let was_duplicate = |name: &ServiceName| {
             let other = self.view.active_spec(&self.spec.name).and_then(|active| active.services.get(name));
             self.active().zip(other).is_some_and(|(own, other)| duplicate_database_mount(own, other).is_some())
         };
-        changes(self.view, self.spec).take_while(|other| other.name != self.name).find_map(|other| {
+        service_updates(self.view, self.spec).take_while(|other| other.name != self.name).find_map(|other| {
             let mount = duplicate_database_mount(self.service, other.service)
-                .filter(|_| counts(other.service) && !was_duplicate(other.name))?;
+                .filter(|_| is_relevant(other.service) && !was_duplicate(other.name))?;
             let source = match mount {
                 Mount::Volume { source, .. } => self.spec.engine_volume(source),
                 Mount::Bind { source, .. } => source.clone(),
                 Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => return None,
             };
-            let names_service =
+            let has_service_placeholder =
                 Placeholder::find(&source).any(|(_, found)| matches!(found, Placeholder::Service | Placeholder::Id));
             let data = self.written().into_iter().find(|data| data.target == mount.target())?;
-            (!names_service).then_some((other.name, data.name))
+            (!has_service_placeholder).then_some((other.name, data.name))
         })
     }
 
@@ -167,7 +169,7 @@ impl Change<'_> {
         self.active().is_some_and(|active| max_replicas(active) > 0) || self.copies().next().is_some()
     }
 
-    fn grows(&self) -> bool {
+    fn becomes_multi_replica(&self) -> bool {
         if max_replicas(self.service) <= 1 {
             return false;
         }
@@ -182,87 +184,85 @@ impl Change<'_> {
         }
     }
 
-    fn written(&self) -> Vec<Written> {
-        let of_mount = |mount: &Mount| {
+    fn written(&self) -> Vec<WritableData> {
+        let data_of = |mount: &Mount| {
             let (name, kind) = match mount {
                 Mount::Volume { source, .. } => {
-                    let kind = match Placeholder::is_numbered(&self.spec.engine_volume(source)) {
-                        true => WrittenKind::PerReplica,
-                        false if self.spec.is_self_contained_volume(source) => WrittenKind::Volume,
-                        false => WrittenKind::MaybeShared,
+                    let kind = match Placeholder::varies_by_replica(&self.spec.engine_volume(source)) {
+                        true => DataKind::PerReplica,
+                        false if self.spec.is_self_contained_volume(source) => DataKind::Volume,
+                        false => DataKind::MaybeShared,
                     };
                     (format!("volume {}", self.spec.volume_source(source)), kind)
                 }
                 Mount::Bind { source, .. } if is_data_path(source) => {
-                    let kind = if Placeholder::is_numbered(source) {
-                        WrittenKind::PerReplica
+                    let kind = if Placeholder::varies_by_replica(source) {
+                        DataKind::PerReplica
                     } else {
-                        WrittenKind::MaybeShared
+                        DataKind::MaybeShared
                     };
                     (format!("host path {source}"), kind)
                 }
-                Mount::Anonymous { .. } => return Some(anonymous(mount.target())),
+                Mount::Anonymous { .. } => return Some(anonymous_volume(mount.target())),
                 Mount::Bind { .. } | Mount::Tmpfs(_) | Mount::Project(_) => return None,
             };
-            Some(Written { name, target: mount.target().to_owned(), kind })
+            Some(WritableData { name, target: mount.target().to_owned(), kind })
         };
         let mounts = self.service.container.mounts.iter().filter(|mount| mount.is_writable_state());
-        let mut written = Vec::from_iter(mounts.filter_map(of_mount));
+        let mut written = Vec::from_iter(mounts.filter_map(data_of));
         // Volumes that the image declares are known only from the records.
         for copy in self.copies().filter(|copy| !copy.is_file() && !copy.writers.is_empty()) {
             let path = copy.owner().map(|owner| owner.data.path());
             let is_new = |path: &&str| written.iter().all(|known| known.target != *path);
-            written.extend(path.filter(is_new).map(anonymous));
+            written.extend(path.filter(is_new).map(anonymous_volume));
         }
         written
     }
 
-    fn is_database(&self, data: &Written) -> bool {
+    fn is_database(&self, data: &WritableData) -> bool {
         // A per-replica volume indicates that the database replicates itself, and that its other mounts hold sockets or
         // scripts.
-        let is_replicated = self.written().iter().any(|other| other.kind == WrittenKind::PerReplica);
+        let is_replicated = self.written().iter().any(|other| other.kind == DataKind::PerReplica);
         is_database_directory(&data.target) || (is_database_image(&self.service.container.image) && !is_replicated)
     }
 
     fn scale_up_warning(&self) -> Option<String> {
         let grows_further =
             self.active().map(max_replicas).is_some_and(|before| before > 1 && max_replicas(self.service) > before);
-        if !self.grows() && !grows_further {
+        if !self.becomes_multi_replica() && !grows_further {
             return None;
         }
         let (name, exists) = (self.name, self.exists());
         let is_global = max_replicas(self.service) == u32::MAX;
-        let warning = |data: Written| {
-            let what = &data.name;
+        let warning = |data: WritableData| {
+            let data_name = &data.name;
             let is_database = self.is_database(&data);
             match data.kind {
-                WrittenKind::Volume | WrittenKind::MaybeShared if is_database && !exists && !is_global => {
-                    Some(format!(
-                        "the replicas of {name} do not form a single database: each node has its own copy of {what}, \
+                DataKind::Volume | DataKind::MaybeShared if is_database && !exists && !is_global => Some(format!(
+                    "the replicas of {name} do not form a single database: each node has its own copy of {data_name}, \
                      and replicas on the same node share its files. Run one replica or, if the database handles \
                      replication itself, give each replica its own volume with a `name:` that contains `{{{{ \
                      .Replica.Index }}}}`"
-                    ))
-                }
+                )),
                 // A new global service, or a new service with placeholders or anonymous volumes, is designed to have
                 // separate data per replica.
-                WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::MaybeShared if !exists => None,
-                WrittenKind::Volume if !exists && is_global => None,
-                WrittenKind::PerReplica if grows_further => None,
-                WrittenKind::PerReplica | WrittenKind::Anonymous => Some(format!(
-                    "each new replica of {name} starts with no data in {what}; JACO does not copy data between \
+                DataKind::PerReplica | DataKind::Anonymous | DataKind::MaybeShared if !exists => None,
+                DataKind::Volume if !exists && is_global => None,
+                DataKind::PerReplica if grows_further => None,
+                DataKind::PerReplica | DataKind::Anonymous => Some(format!(
+                    "each new replica of {name} starts with no data in {data_name}; JACO does not copy data between \
                      replicas"
                 )),
-                WrittenKind::Volume if is_database => Some(format!(
-                    "replicas of {name} on the same node use the same files in {what}, which corrupts a database. \
+                DataKind::Volume if is_database => Some(format!(
+                    "replicas of {name} on the same node use the same files in {data_name}, which corrupts a database. \
                      On any other node, the volume starts empty, and JACO does not copy data between nodes"
                 )),
-                WrittenKind::Volume => Some(format!(
-                    "the replicas of {name} share {what} only if they run on the same node. On any other node, the \
+                DataKind::Volume => Some(format!(
+                    "the replicas of {name} share {data_name} only if they run on the same node. On any other node, the \
                      volume starts empty, and JACO does not copy data between nodes"
                 )),
-                WrittenKind::MaybeShared => Some(format!(
-                    "all replicas of {name} write to {what}; unless it is a network share, each node has different \
+                DataKind::MaybeShared => Some(format!(
+                    "all replicas of {name} write to {data_name}; unless it is a network share, each node has different \
                      files there"
                 )),
             }
@@ -273,15 +273,15 @@ impl Change<'_> {
     /// Returns the warnings for scaling down. Scaling to 0 causes none, because the service then has no clients that
     /// could miss the data.
     fn scale_down_warnings(&self) -> Vec<String> {
-        let (now, before) = (max_replicas(self.service), self.active().map_or(0, max_replicas));
-        if now == 0 || now >= before {
+        let (after, before) = (max_replicas(self.service), self.active().map_or(0, max_replicas));
+        if after == 0 || after >= before {
             return Vec::new();
         }
-        let is_removed = |writer: &Writer| writer.service == *self.name && (now..before).contains(&writer.number);
-        let is_left = |copy: &&VolumeCopy| {
+        let is_removed = |writer: &Writer| writer.service == *self.name && (after..before).contains(&writer.number);
+        let is_left_behind = |copy: &&VolumeCopy| {
             !copy.is_external()
                 && copy.writers.iter().any(is_removed)
-                && copy.writers.iter().all(|writer| writer.number >= now)
+                && copy.writers.iter().all(|writer| writer.number >= after)
         };
         let warning = |copy: &VolumeCopy| {
             let (volume, host) = (copy.name(), node_name(self.view, copy.node));
@@ -295,7 +295,7 @@ impl Change<'_> {
                 self.name
             )
         };
-        self.copies().filter(is_left).map(warning).collect()
+        self.copies().filter(is_left_behind).map(warning).collect()
     }
 }
 
@@ -303,8 +303,8 @@ impl Change<'_> {
 /// its first replica is not considered removed.
 pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     let is_removed = |writer: &Writer| {
-        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.current_writer(writer, copy));
-        present.is_some_and(|(deployment, service)| {
+        let current = view.get::<Deployment>(writer.deployment.as_str()).zip(view.current_writer(writer, copy));
+        current.is_some_and(|(deployment, service)| {
             let stopped = service.stopped.as_ref().map(|stopped| stopped.replicas);
             writer.number >= stopped.unwrap_or_else(|| deployment.replicas_of(&writer.service, service)).max(1)
         })
@@ -318,6 +318,6 @@ pub fn can_open_unused_copy(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
     spec.volumes.keys().any(|key| spec.is_self_contained_volume(key) && spec.engine_volume(key) == copy.volume)
 }
 
-fn anonymous(path: &str) -> Written {
-    Written { name: format!("the anonymous volume at {path}"), target: path.to_owned(), kind: WrittenKind::Anonymous }
+fn anonymous_volume(path: &str) -> WritableData {
+    WritableData { name: format!("the anonymous volume at {path}"), target: path.to_owned(), kind: DataKind::Anonymous }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, ServiceName};
 
 use crate::jobs::pre_deploy::PreDeploy;
-use crate::service_plan::{Obstacle, PlannedReplica, ServicePlan};
+use crate::service_plan::{CreateBlocker, PlannedReplica, ServicePlan};
 
 /// A deployment status and its details.
 pub(crate) type StatusWithDetails = (DeploymentStatus, BTreeMap<String, String>);
@@ -20,19 +20,19 @@ pub(crate) fn evaluate(
     services: &BTreeMap<&ServiceName, ServicePlan<'_>>,
     pre_deploy: &PreDeploy<'_>,
 ) -> StatusWithDetails {
-    let obstacles = services.iter().filter_map(|(name, plan)| Some((name, plan.obstacle.as_ref()?)));
+    let blockers = services.iter().filter_map(|(name, plan)| Some((name, plan.blocker.as_ref()?)));
     // Missing data comes first, because it also holds back the services that must share its node.
-    let reason = obstacles
-        .min_by_key(|(_, obstacle)| !matches!(obstacle, Obstacle::DataMissing(_)))
-        .map(|(name, obstacle)| obstacle_details(name, obstacle))
+    let reason = blockers
+        .min_by_key(|(_, blocker)| !matches!(blocker, CreateBlocker::DataMissing(_)))
+        .map(|(name, blocker)| blocker_details(name, blocker))
         .or_else(|| {
-            pre_deploy.failure().map(|(job, why)| {
-                details([("reason", ErrorCode::JobFailed.as_str()), ("service", job.as_str()), ("message", &why)])
+            pre_deploy.failure().map(|(job, message)| {
+                details([("reason", ErrorCode::JobFailed.as_str()), ("service", job.as_str()), ("message", &message)])
             })
         })
-        .or_else(|| first_replica(services, failure))
+        .or_else(|| first_replica(services, failure_code))
         .or_else(|| first_replica(services, pending_code))
-        .or_else(|| services.iter().find_map(|(name, plan)| waiting(name, plan)))
+        .or_else(|| services.iter().find_map(|(name, plan)| waiting_details(name, plan)))
         .or_else(|| Some(details([("reason", WAITING), ("waiting_on", pre_deploy.awaited.first()?.as_str())])));
     match reason {
         None => (DeploymentStatus::Active, BTreeMap::new()),
@@ -45,43 +45,43 @@ pub(crate) fn pending(reason: &str) -> StatusWithDetails {
     (DeploymentStatus::Pending, details([("reason", reason)]))
 }
 
-fn details<'t>(facts: impl IntoIterator<Item = (&'t str, &'t str)>) -> BTreeMap<String, String> {
-    facts.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+fn details<'t>(fields: impl IntoIterator<Item = (&'t str, &'t str)>) -> BTreeMap<String, String> {
+    fields.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn runs(replica: &PlannedReplica<'_>) -> bool {
+fn is_running(replica: &PlannedReplica<'_>) -> bool {
     replica.is_current
         && replica.is_settled
         && !replica.node_lost
         && matches!(replica.state, Some(ReplicaState::Running | ReplicaState::Completed))
 }
 
-fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<String, String> {
-    match obstacle {
-        Obstacle::Shortage(shortage) => {
-            let mut facts = details([
-                ("reason", shortage.code.as_str()),
+fn blocker_details(service: &ServiceName, blocker: &CreateBlocker) -> BTreeMap<String, String> {
+    match blocker {
+        CreateBlocker::Unplaceable(placement_failure) => {
+            let mut fields = details([
+                ("reason", placement_failure.code.as_str()),
                 ("service", service.as_str()),
-                ("requested", &shortage.requested),
-                ("eligible", &shortage.eligible),
-                ("missing", &shortage.missing),
-                ("nodes", &shortage.nodes),
+                ("requested", &placement_failure.requested),
+                ("eligible", &placement_failure.eligible),
+                ("missing", &placement_failure.missing),
+                ("nodes", &placement_failure.nodes),
             ]);
-            facts.extend(shortage.message.as_ref().map(|message| ("message".to_owned(), message.clone())));
-            if let Some(shortfall) = &shortage.shortfall {
+            fields.extend(placement_failure.message.as_ref().map(|message| ("message".to_owned(), message.clone())));
+            if let Some(shortfall) = &placement_failure.shortfall {
                 let shortfall_details = [
                     ("resource", shortfall.resource.as_str()),
-                    ("wanted", &shortfall.amount(shortfall.wanted)),
+                    ("wanted", &shortfall.amount(shortfall.requested)),
                     ("largest", &shortfall.amount(shortfall.total)),
                 ];
-                facts.extend(details(shortfall_details));
+                fields.extend(details(shortfall_details));
             }
-            facts
+            fields
         }
-        Obstacle::DataMissing(why) => {
+        CreateBlocker::DataMissing(why) => {
             details([("reason", ErrorCode::DataMissing.as_str()), ("service", service.as_str()), ("message", why)])
         }
-        Obstacle::NameTaken(id) => details([
+        CreateBlocker::NameTaken(id) => details([
             ("reason", ErrorCode::NameConflict.as_str()),
             ("service", service.as_str()),
             ("replica", id.as_str()),
@@ -96,14 +96,14 @@ fn first_replica(
 ) -> Option<BTreeMap<String, String>> {
     services.iter().find_map(|(name, plan)| {
         plan.replicas.iter().find_map(|replica| {
-            let facts =
+            let fields =
                 [("reason", problem(replica)?), ("service", name.as_str()), ("replica", replica.record.id.as_str())];
-            Some(details(facts))
+            Some(details(fields))
         })
     })
 }
 
-fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
+fn failure_code(replica: &PlannedReplica<'_>) -> Option<&'static str> {
     if replica.node_lost {
         return Some(ErrorCode::NodeDown.as_str());
     }
@@ -125,20 +125,22 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
 
 /// Returns the error code of a replica that is not running yet.
 fn pending_code(replica: &PlannedReplica<'_>) -> Option<&'static str> {
-    if runs(replica) { None } else { replica.code.map(ErrorCode::as_str) }
+    if is_running(replica) { None } else { replica.code.map(ErrorCode::as_str) }
 }
 
-fn waiting(service: &ServiceName, plan: &ServicePlan<'_>) -> Option<BTreeMap<String, String>> {
-    let late = plan.replicas.iter().find(|replica| !runs(replica));
-    if late.is_none() && plan.held_for.is_empty() && !plan.has_leftovers && !plan.has_open_rollout() {
+fn waiting_details(service: &ServiceName, plan: &ServicePlan<'_>) -> Option<BTreeMap<String, String>> {
+    let not_running = plan.replicas.iter().find(|replica| !is_running(replica));
+    if not_running.is_none() && plan.blocked_by.is_empty() && !plan.has_leftovers && !plan.has_open_rollout() {
         return None;
     }
-    let mut facts = details([("reason", WAITING), ("service", service.as_str())]);
-    let waiting_on =
-        late.map(|replica| &replica.record.waiting_on).filter(|names| !names.is_empty()).unwrap_or(&plan.held_for);
+    let mut fields = details([("reason", WAITING), ("service", service.as_str())]);
+    let waiting_on = not_running
+        .map(|replica| &replica.record.waiting_on)
+        .filter(|names| !names.is_empty())
+        .unwrap_or(&plan.blocked_by);
     if !waiting_on.is_empty() {
         let names: Vec<&str> = waiting_on.iter().map(ServiceName::as_str).collect();
-        facts.insert("waiting_on".to_owned(), names.join(","));
+        fields.insert("waiting_on".to_owned(), names.join(","));
     }
-    Some(facts)
+    Some(fields)
 }

@@ -280,7 +280,7 @@ impl World {
             spec: Arc::new(spec),
             jaco_yaml: "deployment: test".to_owned(),
             compose_yaml: "services: {}".to_owned(),
-            by: Requester::local(),
+            requester: Requester::local(),
             now_ms: 5,
             kind: RevisionKind::Apply,
             nodes_without_data: [node_id("a"), node_id("b")].into(),

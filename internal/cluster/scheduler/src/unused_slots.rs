@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{Actor, ExclusiveSlot, ReplicaDesired, ReplicaId};
 
-use crate::exclusive::{MayStart, free_from};
+use crate::exclusive::{MayStart, available_from};
 use crate::facts::Facts;
 
 /// Maximum number of slots that one transaction deletes. The next pass deletes the rest.
@@ -44,7 +44,7 @@ impl UnusedSlots {
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
         let slots = self.0.iter().filter_map(|id| view.get::<ExclusiveSlot>(id.as_str()));
-        for slot in slots.filter(|slot| free_from(slot, facts) == MayStart::Now).take(MAX_SLOTS_PER_TRANSACTION) {
+        for slot in slots.filter(|slot| available_from(slot, facts) == MayStart::Now).take(MAX_SLOTS_PER_TRANSACTION) {
             let key = slot.replica.as_str();
             transaction.check_absent::<ReplicaDesired>(key);
             transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));

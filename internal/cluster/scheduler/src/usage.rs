@@ -29,19 +29,19 @@ pub struct RouteResponseStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResponseStats {
     /// Responses with any status.
-    pub all: u64,
+    pub total: u64,
     /// Responses with a 5xx status.
     pub errors: u64,
 }
 
 impl ResponseStats {
     /// Adds the counts of another node.
-    pub fn add(&mut self, all: u64, errors: u64) {
-        (self.all, self.errors) = (self.all.saturating_add(all), self.errors.saturating_add(errors));
+    pub fn add(&mut self, total: u64, errors: u64) {
+        (self.total, self.errors) = (self.total.saturating_add(total), self.errors.saturating_add(errors));
     }
 
     pub(crate) fn permille(self) -> u32 {
-        (self.errors.saturating_mul(1000).checked_div(self.all).unwrap_or(0)).min(1000) as u32
+        (self.errors.saturating_mul(1000).checked_div(self.total).unwrap_or(0)).min(1000) as u32
     }
 }
 

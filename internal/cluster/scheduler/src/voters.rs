@@ -80,11 +80,11 @@ pub fn membership_step(
         return Some(MembershipStep::AddLearner(node.id));
     }
     let staying: Vec<&NodeRaftState> = nodes.iter().copied().filter(|node| !node.leaving).collect();
-    removal(&nodes, &staying, removed, leader).or_else(|| balance(&staying, leader))
+    removal_step(&nodes, &staying, removed, leader).or_else(|| voter_count_step(&staying, leader))
 }
 
 /// Returns the next step for taking removed and leaving nodes out of the membership.
-fn removal(
+fn removal_step(
     nodes: &[&NodeRaftState],
     staying: &[&NodeRaftState],
     removed: &[(NodeId, Suffrage)],
@@ -102,7 +102,7 @@ fn removal(
     let first = voters.first()?;
     // A live voter must remain, so in a two-node cluster with one voter, the other node is promoted first.
     if !staying.iter().any(|node| node.suffrage == Suffrage::Voter && node.live) {
-        return promotion(staying);
+        return promotion_step(staying);
     }
     // The leader goes last, because it cannot demote itself.
     match voters.iter().find(|id| **id != leader) {
@@ -115,21 +115,21 @@ fn removal(
 }
 
 /// Returns the next step toward the desired number of live voters.
-fn balance(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep> {
+fn voter_count_step(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep> {
     let voters: Vec<&&NodeRaftState> = staying.iter().filter(|node| node.suffrage == Suffrage::Voter).collect();
-    let wanted = voters_for(staying.len());
-    if voters.len() > wanted {
+    let desired = voters_for(staying.len());
+    if voters.len() > desired {
         let candidates = || voters.iter().rev().filter(|node| node.id != leader);
         let last = candidates().find(|node| !node.live).or_else(|| candidates().next());
         return last.map(|node| MembershipStep::Demote(node.id));
     }
-    let dead = voters.iter().any(|node| !node.live);
+    let has_dead_voter = voters.iter().any(|node| !node.live);
     // Replacing a dead voter briefly leaves one voter too many. The next step demotes the dead one.
-    if voters.len() < wanted || dead { promotion(staying) } else { None }
+    if voters.len() < desired || has_dead_voter { promotion_step(staying) } else { None }
 }
 
 /// Promotes the first learner by hostname that is live and has caught up.
-fn promotion(staying: &[&NodeRaftState]) -> Option<MembershipStep> {
+fn promotion_step(staying: &[&NodeRaftState]) -> Option<MembershipStep> {
     staying
         .iter()
         .find(|node| node.suffrage == Suffrage::Learner && node.live && node.caught_up)

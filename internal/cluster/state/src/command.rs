@@ -27,7 +27,7 @@ use crate::view::View;
 const MAGIC: &[u8; 4] = b"JTXN";
 /// Version of the entry format that this code writes, and the newest it reads.
 pub const ENTRY_FORMAT: u16 = 1;
-const PREFIX: usize = MAGIC.len() + 2 + 8 + 8;
+const PREFIX_BYTES: usize = MAGIC.len() + 2 + 8 + 8;
 
 /// An encoded transaction that is complete, within the limits, and ready for the log.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,18 +74,20 @@ impl Command {
     /// # Errors
     /// [`ProposeError::QuotaExceeded`].
     pub fn check_quota(&self, view: impl FnOnce() -> View, quota: u64) -> Result<(), ProposeError> {
-        let Some(Growth { follow_up_bytes: follows, exempt_bytes: free }) = self.growth else { return Ok(()) };
+        let Some(Growth { follow_up_bytes, exempt_bytes }) = self.growth else {
+            return Ok(());
+        };
         let view = view();
         let used = view.record_bytes();
         // This upper bound is cheaper than the exact size, and sufficient for most transactions.
-        let upper_bound = (self.size as u64).saturating_add(follows);
+        let upper_bound = (self.size as u64).saturating_add(follow_up_bytes);
         if used.saturating_add(upper_bound) <= quota
             || self.request_id().is_some_and(|id| view.commit_of(&id).is_some())
         {
             return Ok(());
         }
-        let added = self.added_bytes(&view).saturating_add(follows);
-        if added <= free || used.saturating_add(added) <= quota {
+        let added = self.added_bytes(&view).saturating_add(follow_up_bytes);
+        if added <= exempt_bytes || used.saturating_add(added) <= quota {
             return Ok(());
         }
         Err(ProposeError::QuotaExceeded { used, added, quota })
@@ -146,7 +148,7 @@ impl Command {
 
     /// Encodes an [`Entry`] with this command.
     pub fn encode_entry(&self, stamp: Stamp) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(PREFIX + self.encoded_len());
+        let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + self.encoded_len());
         bytes.put_slice(MAGIC);
         bytes.put_u16_le(ENTRY_FORMAT);
         bytes.put_u64_le(stamp.incarnation);
@@ -159,14 +161,16 @@ impl Command {
     /// Returns the check at this position in typed form, or `None` if there is none or this version does not recognize
     /// its kind.
     pub fn check(&self, position: usize) -> Option<Check> {
-        let known = |kind: u32| Kind::from_number(kind);
+        let known_kind = |kind: u32| Kind::from_number(kind);
         match self.message.checks.get(position)?.variant.as_ref()? {
             CheckVariant::Absent(target) => {
-                known(target.kind).map(|kind| Check::Absent { kind, key: target.key.clone() })
+                known_kind(target.kind).map(|kind| Check::Absent { kind, key: target.key.clone() })
             }
-            CheckVariant::Version(target) => {
-                known(target.kind).map(|kind| Check::Version { kind, key: target.key.clone(), version: target.version })
-            }
+            CheckVariant::Version(target) => known_kind(target.kind).map(|kind| Check::Version {
+                kind,
+                key: target.key.clone(),
+                version: target.version,
+            }),
             CheckVariant::Term(term) => Some(Check::Term(*term)),
         }
     }
@@ -191,7 +195,7 @@ impl Command {
     }
 
     fn decode(bytes: Bytes) -> Result<Command, EntryError> {
-        let given = bytes.len();
+        let input_len = bytes.len();
         let message =
             StoredTransaction::decode(bytes).map_err(|error| EntryError::Malformed { reason: error.to_string() })?;
         if message.checks.iter().any(|check| check.variant.is_none()) {
@@ -201,13 +205,13 @@ impl Command {
             return Err(EntryError::Unknown { what: "write" });
         }
         // The decoder skips unknown fields, so the message is then shorter than the bytes that it was decoded from.
-        if message.encoded_len() != given {
+        if message.encoded_len() != input_len {
             return Err(EntryError::Unknown { what: "field" });
         }
         if message.request_id.as_ref().is_some_and(|id| token(&id.token).is_none()) {
             return Err(EntryError::Malformed { reason: "a request token is not 16 bytes long".to_owned() });
         }
-        Ok(Command { message, size: given, growth: None })
+        Ok(Command { message, size: input_len, growth: None })
     }
 }
 
@@ -298,12 +302,12 @@ impl Entry {
 
     /// Returns the encoded size in bytes.
     pub fn encoded_len(&self) -> usize {
-        PREFIX + self.command.encoded_len()
+        PREFIX_BYTES + self.command.encoded_len()
     }
 
     /// Decodes a stored entry. Record bodies are slices of the input, not copies.
     pub fn decode(mut bytes: Bytes) -> Result<Entry, EntryError> {
-        if bytes.len() < PREFIX || !bytes.starts_with(MAGIC) {
+        if bytes.len() < PREFIX_BYTES || !bytes.starts_with(MAGIC) {
             return Err(EntryError::NotAnEntry);
         }
         bytes.advance(MAGIC.len());

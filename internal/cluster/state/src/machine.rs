@@ -129,9 +129,9 @@ impl StateMachine {
         };
         let reply = command.stored().reply.clone();
         if let Some(RequestId { token, .. }) = request {
-            let remembered =
-                CommittedRequest { index: meta.index, time_ms: contents.now_ms, token, reply: own_bytes(&reply) };
-            contents.requests.insert(remembered);
+            let committed_request =
+                CommittedRequest { index: meta.index, time_ms: contents.now_ms, token, reply: copy_bytes(&reply) };
+            contents.requests.insert(committed_request);
         }
         let commit = Commit { index: meta.index, time_ms: contents.now_ms, reply, repeated: false };
         let changed = !batch.changes.is_empty() || !batch.audit.is_empty();
@@ -147,8 +147,8 @@ fn deduplicate_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
     // A valid base index was applied before the request was sent, so it is lower than this entry's index. With a higher
     // base index, a retry would still be accepted after its first commit has expired from the table, and would run
     // twice.
-    let known = id.base_index >= horizon(contents.index) && id.base_index < contents.index;
-    (!known).then_some(Outcome::RequestTooOld)
+    let is_in_window = id.base_index >= horizon(contents.index) && id.base_index < contents.index;
+    (!is_in_window).then_some(Outcome::RequestTooOld)
 }
 
 fn first_failed_check(contents: &Contents, term: u64, command: &Command) -> Option<usize> {
@@ -183,7 +183,7 @@ fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<s
     match write.variant.as_ref()? {
         WriteVariant::Put(put) => {
             let key: Arc<str> = Arc::from(put.key.as_str());
-            let record = Record::new(put.kind, key.clone(), contents.index, own_bytes(&put.body));
+            let record = Record::new(put.kind, key.clone(), contents.index, copy_bytes(&put.body));
             Some((put.kind, key, contents.insert(record)))
         }
         WriteVariant::Delete(target) => {
@@ -219,7 +219,7 @@ fn record_audit(contents: &mut Contents, command: &Command) -> Vec<Arc<AuditReco
 
 /// Copies bytes that are kept in the state. A slice would keep the whole entry, or the log's whole read buffer, in
 /// memory.
-fn own_bytes(bytes: &Bytes) -> Bytes {
+fn copy_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 

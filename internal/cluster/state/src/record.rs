@@ -99,17 +99,17 @@ impl Batch {
     }
 
     /// Returns the batch's estimated memory usage in bytes, which limits the ring buffer of a [`crate::Hub`].
-    pub(crate) fn cost(&self) -> usize {
+    pub(crate) fn estimated_bytes(&self) -> usize {
         // The overhead of the record struct, its reference counts and the decoded entity, which is about the size of
         // the body.
-        const PER_ITEM: usize = 256;
+        const ITEM_OVERHEAD_BYTES: usize = 256;
         let record =
             |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.body.len().saturating_mul(2));
         let changes = self
             .changes
             .iter()
-            .map(|change| PER_ITEM + change.key.len() + record(&change.before) + record(&change.after));
-        let audit = self.audit.iter().map(|event| PER_ITEM + event.text_len());
-        PER_ITEM + changes.chain(audit).sum::<usize>()
+            .map(|change| ITEM_OVERHEAD_BYTES + change.key.len() + record(&change.before) + record(&change.after));
+        let audit = self.audit.iter().map(|event| ITEM_OVERHEAD_BYTES + event.text_len());
+        ITEM_OVERHEAD_BYTES + changes.chain(audit).sum::<usize>()
     }
 }

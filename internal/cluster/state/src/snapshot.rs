@@ -157,8 +157,8 @@ impl<W: Write> Sink<W> {
                 "frame size of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}"
             )));
         }
-        let short = u32::try_from(length).map_err(io::Error::other)?;
-        self.buffer.extend_from_slice(&short.to_le_bytes());
+        let length_prefix = u32::try_from(length).map_err(io::Error::other)?;
+        self.buffer.extend_from_slice(&length_prefix.to_le_bytes());
         message.encode_raw(&mut self.buffer);
         if self.buffer.len() >= BUFFER_BYTES { self.drain() } else { Ok(()) }
     }

@@ -182,7 +182,7 @@ impl View {
     /// The records may also be equal if this returns `false`.
     pub fn shares<T: Stored>(&self, other: &View) -> bool {
         match (self.0.kinds.get(&(T::KIND as u32)), other.0.kinds.get(&(T::KIND as u32))) {
-            (Some(own), Some(theirs)) => own.ptr_eq(theirs),
+            (Some(current), Some(other_records)) => current.ptr_eq(other_records),
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         }
@@ -237,18 +237,20 @@ impl View {
         volume: &str,
     ) -> bool {
         if let Some(copy) = self.anonymous_copy(volume) {
-            return copy.is_for(spec, service);
+            return copy.belongs_to_service(spec, service);
         }
-        let Some(own) = spec.services.get(service) else { return false };
-        let binds_it = |(path, _): (&str, bool)| {
-            let is_of_replica = |copy: &VolumeCopy| {
-                let mut numbers = copy.writers.iter().map(|writer| writer.number);
-                numbers.any(|number| self.expand_on_node(copy.node, path, spec, (service, number)) == copy.source)
+        let Some(current) = spec.services.get(service) else { return false };
+        let matches_volume = |(path, _): (&str, bool)| {
+            let is_replica_path = |copy: &VolumeCopy| {
+                let mut replica_indexes = copy.writers.iter().map(|writer| writer.number);
+                replica_indexes.any(|replica_index| {
+                    self.expand_on_node(copy.node, path, spec, (service, replica_index)) == copy.source
+                })
             };
-            VolumeCopy::name_of_host_path(path) == volume || self.copies_of(volume).any(is_of_replica)
+            VolumeCopy::name_of_host_path(path) == volume || self.copies_of(volume).any(is_replica_path)
         };
-        spec.mounts_volume(own, volume)
-            || (volume.starts_with(VolumeCopy::HOST_PATH_PREFIX) && own.data_paths().any(binds_it))
+        spec.mounts_volume(current, volume)
+            || (volume.starts_with(VolumeCopy::HOST_PATH_PREFIX) && current.data_paths().any(matches_volume))
     }
 
     /// Returns the hostname of a member or of a removed node.
@@ -260,10 +262,10 @@ impl View {
 
     /// Returns when a node was last declared down, if the audit log still has that event.
     pub fn last_down_ms(&self, hostname: &str) -> Option<u64> {
-        let is_of_node = |record: &&AuditRecord| {
+        let is_down_event = |record: &&AuditRecord| {
             record.event == "node_down" && record.payload.get("hostname").is_some_and(|name| name == hostname)
         };
-        self.audit().rfind(is_of_node).map(|record| record.time_ms)
+        self.audit().rfind(is_down_event).map(|record| record.time_ms)
     }
 
     /// Returns the hosts that went down or were evicted three times within ten minutes, each with the time of the third
@@ -287,11 +289,11 @@ impl View {
         node: NodeId,
         text: &str,
         spec: &DeploymentSpec,
-        (service, number): (&jaco_types::ServiceName, u32),
+        (service, replica_index): (&jaco_types::ServiceName, u32),
     ) -> String {
-        let index = jaco_types::ReplicaIndex::Index(number);
+        let index = jaco_types::ReplicaIndex::Index(replica_index);
         let host = self.hostname(node).map_or("", jaco_types::Hostname::as_str);
-        Placeholder::fill(text, |placeholder| placeholder.value_in_name(&spec.name, service, &index, host))
+        Placeholder::expand(text, |placeholder| placeholder.value_in_name(&spec.name, service, &index, host))
     }
 
     /// Returns the records of a host path. If it has placeholders, returns those of all paths that it may expand to.
@@ -326,11 +328,13 @@ impl View {
     pub fn is_first_use(&self, path: &str, service: &jaco_types::ServiceSpec, node: NodeId) -> bool {
         let member = |node: NodeId| self.get::<Node>(&node.to_string());
         let is_earlier_use = |copy: &VolumeCopy| {
-            let gone = self.get::<jaco_types::Tombstone>(&copy.node.to_string());
+            let tombstone = self.get::<jaco_types::Tombstone>(&copy.node.to_string());
             // A global service has a separate path on each host.
-            let is_of_other_host = service.placement == jaco_types::Placement::Global
-                && gone.zip(member(node)).is_some_and(|(gone, own)| gone.hostname != own.hostname);
-            copy.is_written && (copy.node == node || (member(copy.node).is_none() && !is_of_other_host))
+            let is_on_other_host = service.placement == jaco_types::Placement::Global
+                && tombstone
+                    .zip(member(node))
+                    .is_some_and(|(tombstone, current)| tombstone.hostname != current.hostname);
+            copy.is_written && (copy.node == node || (member(copy.node).is_none() && !is_on_other_host))
         };
         self.records_volumes() && !self.copies_of(&VolumeCopy::name_of_host_path(path)).any(is_earlier_use)
     }
@@ -394,10 +398,10 @@ impl View {
 
     /// Returns the domains that need a certificate, each with its TLS mode.
     pub fn certificate_domains(&self) -> BTreeMap<&Domain, RouteTls> {
-        let of_routes = self.list::<Route>().map(|route| (&route.domain, route.tls));
-        let of_dashboard =
+        let route_domains = self.list::<Route>().map(|route| (&route.domain, route.tls));
+        let dashboard_domain =
             self.get::<DashboardSite>(CLUSTER_KEY).and_then(|site| Some((site.domain.as_ref()?, site.tls)));
-        of_routes.chain(of_dashboard).filter(|(_, tls)| tls.needs_certificate()).collect()
+        route_domains.chain(dashboard_domain).filter(|(_, tls)| tls.needs_certificate()).collect()
     }
 
     /// Returns the custom certificate that serves a domain: the most recently added one that covers the domain. Returns
@@ -408,10 +412,10 @@ impl View {
         let custom = covering.max_by_key(|custom| custom.issued.stored_at_ms)?;
         let managed =
             self.get::<jaco_types::ManagedCertificate>(domain.as_str()).and_then(|record| record.issued.as_ref());
-        let has_taken_over = managed.is_some_and(|managed| {
+        let is_replaced = managed.is_some_and(|managed| {
             managed.stored_at_ms > custom.issued.stored_at_ms && managed.not_after_ms > custom.issued.not_after_ms
         });
-        (!has_taken_over).then_some(custom)
+        (!is_replaced).then_some(custom)
     }
 
     /// Returns the cluster's incarnation ID, or 0 before it is initialized.
@@ -439,11 +443,11 @@ impl View {
     /// number of differences.
     pub fn changes_since(&self, older: &View) -> Vec<Change> {
         let mut changes = Vec::new();
-        let none = Records::default();
+        let empty = Records::default();
         for difference in older.0.kinds.diff(&self.0.kinds) {
             let (kind, before, after) = match difference {
-                DiffItem::Add(kind, after) => (*kind, &none, after),
-                DiffItem::Remove(kind, before) => (*kind, before, &none),
+                DiffItem::Add(kind, after) => (*kind, &empty, after),
+                DiffItem::Remove(kind, before) => (*kind, before, &empty),
                 DiffItem::Update { old: (kind, before), new: (_, after) } => (*kind, before, after),
             };
             changes.extend(before.diff(after).map(|difference| record_change(kind, &difference)));

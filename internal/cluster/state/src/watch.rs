@@ -47,11 +47,11 @@ pub enum Event {
 impl Event {
     /// Returns whether this event should wake a daemon component. A snapshot always does, because changes may have been
     /// missed.
-    pub fn wakes(&self, part: Component) -> bool {
+    pub fn wakes(&self, component: Component) -> bool {
         match self {
             Event::Snapshot(_) => true,
             Event::Batch(batch) => {
-                batch.changes.iter().any(|change| change.known_kind().is_some_and(|kind| kind.wakes(part)))
+                batch.changes.iter().any(|change| change.known_kind().is_some_and(|kind| kind.wakes(component)))
             }
         }
     }
@@ -108,9 +108,9 @@ struct State {
     incarnation: u64,
     /// Recent batches with their estimated size in bytes, by ascending index.
     ring: VecDeque<(Arc<Batch>, usize)>,
-    ring_cost: usize,
+    used_bytes: usize,
     /// Every batch after this index is in the ring buffer.
-    floor: u64,
+    ring_start: u64,
     stopped: bool,
 }
 
@@ -141,10 +141,10 @@ impl Hub {
     pub fn new(view: View, limits: HubLimits) -> Self {
         let state = State {
             incarnation: view.incarnation(),
-            floor: view.index(),
+            ring_start: view.index(),
             view,
             ring: VecDeque::new(),
-            ring_cost: 0,
+            used_bytes: 0,
             stopped: false,
         };
         let (wake, _) = watch::channel(());
@@ -158,20 +158,20 @@ impl Hub {
     /// Must be called in the order in which entries were applied, even if no entry produced a batch.
     pub fn publish(&self, view: View, batches: impl IntoIterator<Item = Batch>) {
         // Freed after the lock is released, because every reader of the view waits for that lock.
-        let mut retired = Vec::new();
+        let mut evicted = Vec::new();
         let _old_view = {
             let mut state = self.shared.write();
             for batch in batches {
-                let cost = batch.cost();
-                state.ring.push_back((Arc::new(batch), cost));
-                state.ring_cost = state.ring_cost.saturating_add(cost);
+                let bytes = batch.estimated_bytes();
+                state.ring.push_back((Arc::new(batch), bytes));
+                state.used_bytes = state.used_bytes.saturating_add(bytes);
             }
-            while state.ring_cost > self.shared.limits.ring_bytes || state.ring.len() > self.shared.limits.ring_batches
+            while state.used_bytes > self.shared.limits.ring_bytes || state.ring.len() > self.shared.limits.ring_batches
             {
-                let Some((oldest, cost)) = state.ring.pop_front() else { break };
-                state.ring_cost = state.ring_cost.saturating_sub(cost);
-                state.floor = oldest.index;
-                retired.push(oldest);
+                let Some((oldest, bytes)) = state.ring.pop_front() else { break };
+                state.used_bytes = state.used_bytes.saturating_sub(bytes);
+                state.ring_start = oldest.index;
+                evicted.push(oldest);
             }
             state.incarnation = view.incarnation();
             std::mem::replace(&mut state.view, view)
@@ -185,8 +185,8 @@ impl Hub {
         {
             let mut state = self.shared.write();
             state.ring.clear();
-            state.ring_cost = 0;
-            state.floor = view.index();
+            state.used_bytes = 0;
+            state.ring_start = view.index();
             state.incarnation = view.incarnation();
             state.view = view;
         }
@@ -233,12 +233,12 @@ impl Hub {
     /// Creates a watcher on behalf of a client. It counts toward the limit until it is dropped.
     pub fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
         let limit = self.shared.limits.client_watchers;
-        let counted = self
+        let permit = self
             .shared
             .client_watchers
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| (count < limit).then_some(count + 1));
-        match counted {
-            Ok(_) => Ok(Watcher::new(self.shared.clone(), from, Some(Counted(self.shared.clone())))),
+        match permit {
+            Ok(_) => Ok(Watcher::new(self.shared.clone(), from, Some(ClientPermit(self.shared.clone())))),
             Err(_) => Err(TooManyWatchers { limit }),
         }
     }
@@ -256,9 +256,9 @@ impl Drop for Hub {
 }
 
 /// Counts a client's watcher until it is dropped.
-struct Counted(Arc<Shared>);
+struct ClientPermit(Arc<Shared>);
 
-impl Drop for Counted {
+impl Drop for ClientPermit {
     fn drop(&mut self) {
         self.0.client_watchers.fetch_sub(1, Ordering::AcqRel);
     }
@@ -272,7 +272,7 @@ pub struct Watcher {
     position: Cursor,
     /// Whether the next event must be a snapshot.
     needs_snapshot: bool,
-    _counted: Option<Counted>,
+    _permit: Option<ClientPermit>,
 }
 
 enum Step {
@@ -282,7 +282,7 @@ enum Step {
 }
 
 impl Watcher {
-    fn new(shared: Arc<Shared>, from: WatchFrom, counted: Option<Counted>) -> Self {
+    fn new(shared: Arc<Shared>, from: WatchFrom, permit: Option<ClientPermit>) -> Self {
         let wake = shared.wake.subscribe();
         let (position, needs_snapshot) = {
             let state = shared.read();
@@ -295,7 +295,7 @@ impl Watcher {
                 }
             }
         };
-        Watcher { shared, wake, position, needs_snapshot, _counted: counted }
+        Watcher { shared, wake, position, needs_snapshot, _permit: permit }
     }
 
     /// Returns the next event, or `None` once the store has stopped and all earlier events have been delivered.
@@ -350,9 +350,9 @@ impl Watcher {
     fn has_missed_changes(&self, state: &State) -> bool {
         let other_incarnation =
             self.position.incarnation != 0 && state.incarnation != 0 && self.position.incarnation != state.incarnation;
-        // Installing a snapshot sets `floor` to the snapshot's index, so a watcher at or after that index has missed
+        // Installing a snapshot sets `ring_start` to the snapshot's index, so a watcher at or after that index has missed
         // nothing.
-        other_incarnation || self.position.index < state.floor
+        other_incarnation || self.position.index < state.ring_start
     }
 }
 

@@ -19,12 +19,12 @@ fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
 ///
 /// Only sets of the same cluster and kind as the new one count. Sets that appear newer come from a wrong clock, and are
 /// left alone.
-pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io::Result<usize> {
+pub fn remove_old(directory: &Path, new: &Path, new_index: &Index, keep: usize) -> io::Result<usize> {
     let mut sets = list(directory)?;
     sets.retain(|(path, index)| {
         let seems_newer = **path > *new;
-        let is_same_cluster = index.cluster_id == like.cluster_id;
-        let is_same_kind = index.has_volumes == like.has_volumes;
+        let is_same_cluster = index.cluster_id == new_index.cluster_id;
+        let is_same_kind = index.has_volumes == new_index.has_volumes;
         is_same_cluster && is_same_kind && !seems_newer
     });
     let expired = expired(&sets, keep);

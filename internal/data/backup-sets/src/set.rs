@@ -82,10 +82,10 @@ pub fn set_dirs(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let is_set = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         // A set that an operator renamed is kept indefinitely.
-        let has_our_name = name
+        let has_set_name = name
             .strip_prefix(PREFIX)
             .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));
-        has_our_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
+        has_set_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
     };
     let entries = fs::read_dir(directory).map_err(at_path(directory))?.flatten().filter(is_set);
     let mut set_dirs: Vec<_> = entries.map(|entry| entry.path()).collect();

@@ -130,8 +130,8 @@ impl Secrets {
     /// Builds the secrets from credentials. The password is still empty.
     ///
     /// Errors: `validation_failed` if the credentials do not match the repository type.
-    pub fn from_credentials(address: &Address, login: v1::RepositoryLogin) -> Result<Secrets, UserError> {
-        let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = login;
+    pub fn from_credentials(address: &Address, credentials: v1::RepositoryLogin) -> Result<Secrets, UserError> {
+        let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = credentials;
         let bytes = variables.values().chain([&ssh_key, &known_hosts, &authority]).map(String::len).sum::<usize>();
         if bytes > MAX_CREDENTIALS_BYTES {
             return Err(AddressError::CredentialsTooLarge { bytes, limit: MAX_CREDENTIALS_BYTES }.into());
@@ -221,8 +221,8 @@ mod tests {
         let fits = |address: &str, names: &[&str], ssh_key: &str| {
             let variables = names.iter().map(|name| ((*name).to_owned(), "value".to_owned())).collect();
             let (ssh_key, known_hosts) = (ssh_key.to_owned(), ssh_key.to_owned());
-            let login = v1::RepositoryLogin { variables, ssh_key, known_hosts, authority: String::new() };
-            Secrets::from_credentials(&Address::parse(address).unwrap(), login).is_ok()
+            let credentials = v1::RepositoryLogin { variables, ssh_key, known_hosts, authority: String::new() };
+            Secrets::from_credentials(&Address::parse(address).unwrap(), credentials).is_ok()
         };
         assert!(fits("/a", &[], "") && fits("s3:h/bucket", &S3_KEYS, "") && fits("sftp:u@h:a", &[], "PRIVATE KEY"));
         assert!(

@@ -35,7 +35,7 @@ const STAGING_FRESH_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct Outcome {
     pub(crate) errors: Vec<UserError>,
     pub(crate) volumes: Vec<SavedVolume>,
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
     pub(crate) frozen_ms: u64,
     pub(crate) added_bytes: u64,
     /// The numbers of the parts that were uploaded.
@@ -58,13 +58,18 @@ type ConsistencyGroup<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
 fn consistency_groups<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<ConsistencyGroup<'v>> {
     let (used, unused): (Vec<&VolumeCopy>, Vec<_>) = all.iter().partition(|copy| copies::is_used(view, copy));
     let by_node = |group: &[&'v VolumeCopy]| {
-        let mut moment = ConsistencyGroup::new();
-        group.iter().for_each(|copy| moment.entry(copy.node).or_default().push(copy));
-        moment
+        let mut node_copies = ConsistencyGroup::new();
+        group.iter().for_each(|copy| node_copies.entry(copy.node).or_default().push(copy));
+        node_copies
     };
     // Volumes in use come last: a backup's timestamp is that of its last group, and operators select backups by
     // timestamp.
-    unused.chunks(UNUSED_BATCH_SIZE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
+    unused
+        .chunks(UNUSED_BATCH_SIZE)
+        .chain([&used[..]])
+        .map(by_node)
+        .filter(|node_copies| !node_copies.is_empty())
+        .collect()
 }
 
 fn has_pre_backup(view: &View, name: &DeploymentName) -> bool {
@@ -84,57 +89,59 @@ pub(crate) async fn back_up(
 ) -> Result<BTreeMap<BackupSubject, Outcome>, UserError> {
     let settings = settings::settings(view)?;
     let access = backups.access(view)?;
-    let began = Instant::now();
-    let began_ms = backups.now_ms();
+    let started = Instant::now();
+    let started_ms = backups.now_ms();
     report("cluster state", "copying", 0);
     let dir = backups.clear_work_dir().await?;
     let omitted = backups.parts().files.write(view, dir).await?;
-    let mut store = Outcome { took: began.elapsed(), ..Outcome::default() };
-    store.errors.extend(omitted.into_iter().map(|text| UserError::from(BackupError::ItemOmitted(text))));
+    let mut store_outcome = Outcome { duration: started.elapsed(), ..Outcome::default() };
+    store_outcome.errors.extend(omitted.into_iter().map(|text| UserError::from(BackupError::ItemOmitted(text))));
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
     let is_writable = SetOnce::new();
-    let mut run = Run { backups, view, labels, tags, report, next_part: 0, is_writable: &is_writable };
+    let mut run = BackupRun { backups, view, labels, tags, report, next_part: 0, is_writable: &is_writable };
     let mut outcomes = BTreeMap::new();
-    let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
+    let check_writable =
+        async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
     let save_volumes = async {
-        let to_save = copies::to_save(view, settings);
+        let to_save = copies::to_back_up(view, settings);
         for (name, mut all) in to_save.into_iter().filter(|(name, _)| deployments.contains(*name)) {
             all.retain(|copy| !labels.belongs_to_preview(view, copy));
-            let began = Instant::now();
+            let started = Instant::now();
             let mut outcome = Outcome::default();
-            for moment in consistency_groups(view, &all) {
-                run.save(name, moment, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
+            for node_copies in consistency_groups(view, &all) {
+                run.save(name, node_copies, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
             }
-            outcomes.insert(name, Outcome { took: began.elapsed(), ..outcome });
+            outcomes.insert(name, Outcome { duration: started.elapsed(), ..outcome });
         }
         Ok(())
     };
-    tokio::try_join!(open, save_volumes)?;
+    tokio::try_join!(check_writable, save_volumes)?;
 
-    let began = Instant::now();
+    let started = Instant::now();
     report("cluster state", "sending", 0);
     let parts = outcomes.iter().map(|(name, outcome)| (*name, outcome.errors.is_empty(), &outcome.parts[..]));
-    let label = SnapshotMetadata {
-        host: backups.own_host(),
-        time_ms: began_ms,
-        tags: run.tags.for_cluster_state(store.errors.is_empty(), parts),
+    let metadata = SnapshotMetadata {
+        host: backups.local_hostname(),
+        time_ms: started_ms,
+        tags: run.tags.for_cluster_state(store_outcome.errors.is_empty(), parts),
     };
-    let command = Command::SaveCluster(dir.to_owned(), label);
-    let sent = backups.write(&access, &command, &|traffic| report("cluster state", "sending", traffic.read)).await;
+    let command = Command::SaveCluster(dir.to_owned(), metadata);
+    let sent = backups.write(&access, &command, &|counters| report("cluster state", "sending", counters.read)).await;
     if sent.as_ref().is_err_and(|error| failure::has_reason(error, "unread")) {
         // restic could not read every file but kept the snapshot, whose tags claim that it is complete. Delete it.
         let catalog = backups.catalog(view, &access).await?;
-        let own = catalog.backups.into_iter().filter(|backup| backup.run == run.tags.run);
-        backups.write(&access, &Command::Forget(own.map(|backup| backup.snapshot).collect()), &|_| {}).await?;
+        let run_backups = catalog.backups.into_iter().filter(|backup| backup.run == run.tags.run);
+        backups.write(&access, &Command::Forget(run_backups.map(|backup| backup.snapshot).collect()), &|_| {}).await?;
     }
-    let of_parts = || outcomes.values().flat_map(|outcome| outcome.errors.iter().cloned());
+    let part_errors = || outcomes.values().flat_map(|outcome| outcome.errors.iter().cloned());
     // A part's error may be the root cause, for example when the repository is full.
-    let output = sent.map_err(|error| join_errors([error.clone()].into_iter().chain(of_parts())).unwrap_or(error))?;
-    store.added_bytes = added_bytes(&output);
-    store.took += began.elapsed();
-    let of_volumes = outcomes.into_iter().map(|(name, outcome)| (BackupSubject::Volumes(name.clone()), outcome));
-    let mut outcomes = BTreeMap::from_iter(of_volumes.chain([(BackupSubject::Store, store)]));
+    let output =
+        sent.map_err(|error| join_errors([error.clone()].into_iter().chain(part_errors())).unwrap_or(error))?;
+    store_outcome.added_bytes = added_bytes(&output);
+    store_outcome.duration += started.elapsed();
+    let volume_outcomes = outcomes.into_iter().map(|(name, outcome)| (BackupSubject::Volumes(name.clone()), outcome));
+    let mut outcomes = BTreeMap::from_iter(volume_outcomes.chain([(BackupSubject::Store, store_outcome)]));
     if view.list::<BackupResult>().any(|result| result.has_met_damage) {
         for (subject, error) in restore_test::verify_run(backups, view, &run.tags.run, report).await? {
             outcomes.entry(subject).and_modify(|outcome| outcome.reject(error));
@@ -143,7 +150,7 @@ pub(crate) async fn back_up(
     Ok(outcomes)
 }
 
-struct Run<'a> {
+struct BackupRun<'a> {
     backups: &'a Backups,
     view: &'a View,
     labels: &'a Labels,
@@ -164,11 +171,11 @@ struct Part<'v> {
     volumes: Vec<SavedVolume>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> BackupRun<'a> {
     async fn save(
         &mut self,
         name: &DeploymentName,
-        moment: ConsistencyGroup<'a>,
+        node_copies: ConsistencyGroup<'a>,
         freeze_limit: Duration,
         outcome: &mut Outcome,
     ) {
@@ -177,7 +184,7 @@ impl<'a> Run<'a> {
             self.is_writable.wait().await;
         }
         let mut parts = Vec::new();
-        for (node, copies) in moment {
+        for (node, copies) in node_copies {
             match PartCall::open(self.backups, self.view, node, name.as_str()).await {
                 Ok(call) => parts.push(Part {
                     number: self.next_part,
@@ -209,9 +216,9 @@ impl<'a> Run<'a> {
         for _ in 0..if must_catch_up { MAX_ATTEMPTS } else { 0 } {
             // The node that finished first has stale copies by now, and has allowed jobs to start again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
-            let began = Instant::now();
+            let started = Instant::now();
             self.step(&mut parts, outcome, |_| Order::Settle(Default::default())).await;
-            if began.elapsed() < SETTLED_TIMEOUT / 2 {
+            if started.elapsed() < SETTLED_TIMEOUT / 2 {
                 break;
             }
         }
@@ -235,11 +242,13 @@ impl<'a> Run<'a> {
     }
 
     /// Sends the next command to all parts concurrently, and drops the parts that fail.
-    async fn step(&self, parts: &mut Vec<Part<'a>>, outcome: &mut Outcome, order: impl Fn(&Part<'_>) -> Order) {
+    async fn step(&self, parts: &mut Vec<Part<'a>>, outcome: &mut Outcome, command: impl Fn(&Part<'_>) -> Order) {
         let mut steps = Vec::new();
         for mut part in parts.drain(..) {
-            let order = order(&part);
-            steps.push(async move { part.call.step(order, self.report).await.map(|reached| Part { reached, ..part }) });
+            let command = command(&part);
+            steps.push(
+                async move { part.call.step(command, self.report).await.map(|reached| Part { reached, ..part }) },
+            );
         }
         for stepped in join_all(steps).await {
             match stepped {

@@ -132,13 +132,13 @@ impl Tags {
         revision: u64,
         volumes: &[SavedVolume],
     ) -> Vec<String> {
-        let of_volume = |saved: &SavedVolume| {
+        let volume_tag = |saved: &SavedVolume| {
             let writers = Vec::from_iter(saved.writers.iter().map(|(service, number)| format!("{service}:{number}")));
             format!("jaco-volume={};{};{};{}", saved.volume, escape(&saved.source), saved.bytes, writers.join("+"))
         };
         let own =
             [format!("jaco-part={part}"), format!("jaco-deployment={deployment}"), format!("jaco-revision={revision}")];
-        self.with(own.into_iter().chain(volumes.iter().map(of_volume)))
+        self.with(own.into_iter().chain(volumes.iter().map(volume_tag)))
     }
 
     /// For each deployment, `parts` gives whether its backup is complete, and the numbers of the parts that succeeded.
@@ -147,12 +147,12 @@ impl Tags {
         is_complete: bool,
         parts: impl Iterator<Item = (&'a DeploymentName, bool, &'a [u32])>,
     ) -> Vec<String> {
-        let word = |is_complete| if is_complete { "whole" } else { "partial" };
-        let has = parts.map(|(deployment, is_complete, numbers)| {
+        let completeness = |is_complete| if is_complete { "whole" } else { "partial" };
+        let deployment_tags = parts.map(|(deployment, is_complete, numbers)| {
             let numbers = Vec::from_iter(numbers.iter().map(u32::to_string)).join("+");
-            format!("jaco-has={deployment};{};{numbers}", word(is_complete))
+            format!("jaco-has={deployment};{};{numbers}", completeness(is_complete))
         });
-        self.with([format!("jaco-store={}", word(is_complete))].into_iter().chain(has))
+        self.with([format!("jaco-store={}", completeness(is_complete))].into_iter().chain(deployment_tags))
     }
 }
 
@@ -206,14 +206,14 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
 }
 
 impl Catalog {
-    /// `printed` is the output of `restic snapshots --json`.
-    pub(crate) fn read(printed: ResticOutput, cluster: &str) -> Result<Catalog, UserError> {
+    /// `listing` is the output of `restic snapshots --json`.
+    pub(crate) fn read(listing: ResticOutput, cluster: &str) -> Result<Catalog, UserError> {
         let all: Option<Vec<Snapshot>> =
-            serde_json::from_slice(&printed.output).map_err(BackupError::UnreadableList)?;
-        let is_own = |snapshot: &&Snapshot| {
+            serde_json::from_slice(&listing.output).map_err(BackupError::UnreadableList)?;
+        let is_of_cluster = |snapshot: &&Snapshot| {
             snapshot.tags.iter().any(|tag| tag == FORMAT) && snapshot.value("cluster") == Some(cluster)
         };
-        let own = || all.iter().flatten().filter(is_own);
+        let own = || all.iter().flatten().filter(is_of_cluster);
         let mut parts =
             BTreeMap::from_iter(own().filter_map(|part| Some(((part.value("backup")?, part.value("part")?), part))));
         let mut backups = Vec::from_iter(own().filter_map(|store| read_backup(store, &mut parts)));
@@ -221,7 +221,7 @@ impl Catalog {
         let unconfirmed = parts.values().filter_map(|part| Some((part.id.clone(), part.time_ms()?))).collect();
         let creators =
             own().map(|part| (part.id.clone(), parse_creators(part))).filter(|(_, creators)| !creators.is_empty());
-        Ok(Catalog { backups, unconfirmed, creators: creators.collect(), omission: printed.omission })
+        Ok(Catalog { backups, unconfirmed, creators: creators.collect(), omission: listing.omission })
     }
 
     /// Errors: `repository_unavailable` if the listing omits snapshots. The parts of an unlisted cluster state snapshot
@@ -266,8 +266,8 @@ fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str),
     let run = store.value("backup")?;
     let is_complete = store.value("store")? == "whole" && !store.is_damaged();
     let mut read_deployment = |tag: &'a str| {
-        let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
-        let mut saved = SavedDeployment { is_complete: word == "whole", revision: 0, volumes: Vec::new() };
+        let [name, completeness, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
+        let mut saved = SavedDeployment { is_complete: completeness == "whole", revision: 0, volumes: Vec::new() };
         for number in numbers.split_terminator('+') {
             let is_damaged = parts.get(&(run, number)).is_some_and(|part| part.is_damaged());
             // The part is missing if an operator deleted it with `restic forget`.

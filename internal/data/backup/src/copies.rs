@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use jaco_scheduler::intent::{
-    dependent_deployment, is_awaited_by, is_per_host, may_borrow, needs_copy, owning_deployment, sole_claimant,
-    spec_creates_volume,
+    dependent_deployment, is_awaited_by, is_per_host, may_use_foreign_volume, needs_copy, owning_deployment,
+    sole_claimant, spec_creates_volume,
 };
 use jaco_state::View;
 use jaco_types::{
@@ -31,15 +31,15 @@ pub(crate) fn has_data(view: &View, copy: &VolumeCopy) -> bool {
 
 /// Returns the copies to back up, by deployment. A copy that was lost with its node is included only while a replica
 /// waits for it.
-pub(crate) fn to_save<'v>(
+pub(crate) fn to_back_up<'v>(
     view: &'v View,
     settings: &BackupSettings,
 ) -> BTreeMap<&'v DeploymentName, Vec<&'v VolumeCopy>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
         // The data on the other hosts of a global service is complete without this copy.
-        let is_left_by_host = copy.awaits_restore() && is_per_host(view, copy);
-        if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_left_by_host) {
+        let is_redundant_per_host = copy.awaits_restore() && is_per_host(view, copy);
+        if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_redundant_per_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
         }
     }
@@ -56,14 +56,14 @@ pub(crate) fn listed_under<'c>(view: &View, copy: &'c VolumeCopy) -> &'c Deploym
 pub(crate) fn host_of(view: &View, node: NodeId) -> String {
     let key = node.to_string();
     let member = view.get::<Node>(&key).map(|node| &node.hostname);
-    member.or(view.get::<Tombstone>(&key).map(|gone| &gone.hostname)).map_or(key.clone(), ToString::to_string)
+    member.or(view.get::<Tombstone>(&key).map(|tombstone| &tombstone.hostname)).map_or(key.clone(), ToString::to_string)
 }
 
 /// Whether a service in the active revision mounts this copy.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(owning_deployment(view, copy)) else { return false };
-    let is_left_by_run = copy.owner().is_some() && copy.writers.is_empty();
-    !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
+    let is_left_by_one_off = copy.owner().is_some() && copy.writers.is_empty();
+    !is_left_by_one_off && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
 /// Whether a replica has to wait if this copy is missing.
@@ -76,7 +76,7 @@ pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
             has_replica
                 && !copy.writers.is_empty()
                 && service.reschedule != Reschedule::Always
-                && copy.is_for(spec, name)
+                && copy.belongs_to_service(spec, name)
         }
         None => {
             let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &copy.volume));
@@ -120,14 +120,14 @@ pub(crate) fn find_saved<'a, T>(
 ) -> Option<&'a T> {
     let host = host_of(view, copy.node);
     let valid = || view.copies_of(&copy.volume).filter(|other| !other.is_superseded());
-    let has = |copy: &VolumeCopy, (service, number): &(ServiceName, u32)| {
+    let has_entry = |copy: &VolumeCopy, (service, number): &(ServiceName, u32)| {
         copy.writers.iter().any(|writer| writer.service == *service && writer.number == *number)
     };
     let is_same_replica = |saved: &(ServiceName, u32)| {
         // The service may have been renamed since the backup, unless another copy still lists the old name.
         let is_renamed =
-            copy.writers.iter().any(|writer| writer.number == saved.1) && !valid().any(|other| has(other, saved));
-        has(copy, saved) || is_renamed
+            copy.writers.iter().any(|writer| writer.number == saved.1) && !valid().any(|other| has_entry(other, saved));
+        has_entry(copy, saved) || is_renamed
     };
     let score = |saved: &SavedVolume| {
         // An anonymous volume that was restarted empty has a different Docker volume name.
@@ -201,16 +201,16 @@ pub(crate) fn find_newest<'c>(
     copy: &VolumeCopy,
     at_ms: Option<u64>,
 ) -> Option<BackupMatch<'c>> {
-    let holder = owning_deployment(view, copy);
+    let owner = owning_deployment(view, copy);
     let is_writer = |name: &DeploymentName| copy.writers.iter().any(|writer| writer.deployment == *name);
     for run in &catalog.backups {
         let mut backups = Vec::from_iter(&run.deployments);
         backups.retain(|(_, backup)| at_ms.is_none_or(|at_ms| backup.taken_at_ms() <= at_ms));
-        backups.sort_by_key(|(deployment, _)| *deployment != holder);
+        backups.sort_by_key(|(deployment, _)| *deployment != owner);
         for (deployment, backup) in backups {
-            let found = if deployment == holder {
+            let found = if deployment == owner {
                 find_in(view, copy, deployment, backup)
-            } else if is_writer(deployment) && *holder == copy.deployment {
+            } else if is_writer(deployment) && *owner == copy.deployment {
                 let revision = backup.revision;
                 let mut all = backup.volumes.iter().map(|(snapshot, saved)| BackupMatch {
                     deployment,
@@ -241,24 +241,24 @@ fn may_belong_to_creator(view: &View, catalog: &Catalog, copy: &VolumeCopy, foun
     if let Some(tagged) = catalog.creator(found.snapshot, &saved.volume) {
         return tagged == creator;
     }
-    let spec_then = view.spec(found.deployment, found.revision);
-    if spec_then.is_some() && may_borrow(view, spec_then, &copy.volume, creator) {
+    let spec_at_backup = view.spec(found.deployment, found.revision);
+    if spec_at_backup.is_some() && may_use_foreign_volume(view, spec_at_backup, &copy.volume, creator) {
         return true;
     }
     // A global service is not recorded as a writer, so a backup cannot list its replicas.
     let replicas = Vec::from_iter(copy.writers.iter().filter(|writer| writer.deployment == *creator));
-    let names_its_replica = replicas.is_empty()
+    let lists_creator_replica = replicas.is_empty()
         || replicas.iter().any(|writer| saved.writers.contains(&(writer.service.clone(), writer.number)));
     // A backup lists a replica without its deployment, and two deployments may use the same service name.
-    names_its_replica && !claimed_after_backup(view, creator, saved)
+    lists_creator_replica && !claimed_after_backup(view, creator, saved)
 }
 
 /// Whether a deployment's revisions prove that it started using a volume name only after the backup.
 fn claimed_after_backup(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
     let revisions = Vec::from_iter(view.of_deployment::<DeploymentRevision>(name));
-    let are_all_kept = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
+    let are_all_retained = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
     let mut earlier = revisions.iter().filter(|revision| revision.applied_at_ms <= saved.saved_at_ms);
-    are_all_kept && !earlier.any(|revision| spec_creates_volume(&revision.spec, &saved.volume))
+    are_all_retained && !earlier.any(|revision| spec_creates_volume(&revision.spec, &saved.volume))
 }
 
 /// Explains whether the outdated copy on `host` is newer than a backup. Only the audit log records when a move started,
@@ -266,8 +266,8 @@ fn claimed_after_backup(view: &View, name: &DeploymentName, saved: &SavedVolume)
 pub(crate) fn move_time_note(view: &View, copy: &VolumeCopy, host: &str, saved_at_ms: u64) -> String {
     let saved = crate::time_text(saved_at_ms);
     let last_move = view.audit().rfind(|event| {
-        let has = |key: &str, value: &str| event.payload.get(key).is_some_and(|found| found == value);
-        event.event == "volume_move" && has("volume", &copy.volume) && has("host", host)
+        let has_entry = |key: &str, value: &str| event.payload.get(key).is_some_and(|found| found == value);
+        event.event == "volume_move" && has_entry("volume", &copy.volume) && has_entry("host", host)
     });
     let times = match last_move {
         Some(event) => format!(", and the last move off {host} started at {}", crate::time_text(event.time_ms)),
@@ -311,6 +311,6 @@ mod tests {
         cluster
             .write(|transaction| _ = transaction.put(preview).put(copies[0].clone()).put(copies[1].clone()))
             .unwrap();
-        assert!(to_save(&cluster.store.view(), &backup_settings("/backups")).into_keys().eq([&namesake]));
+        assert!(to_back_up(&cluster.store.view(), &backup_settings("/backups")).into_keys().eq([&namesake]));
     }
 }

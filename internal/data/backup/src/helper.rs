@@ -29,7 +29,7 @@ use sftp::SyncingWriter;
 const SOCKET: &str = "tunnel.sock";
 /// How long restic gets to release its repository lock before it is killed.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(5);
-const TRAFFIC_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const IO_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CHUNK_SIZE: usize = 256 * 1024;
 
 /// The process that a helper should run.
@@ -54,7 +54,7 @@ pub(crate) enum TunnelEnd {
 
 enum Event {
     Exited(i32),
-    DaemonGone,
+    DaemonDisconnected,
 }
 
 #[derive(Clone)]
@@ -115,20 +115,20 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let mut kind_of_output = Kind::Stdout;
+    let mut output_kind = Kind::Stdout;
     if let (Some(TunnelEnd::Server(directory)), Some(stdin)) = (&request.tunnel, child.stdin.take()) {
         drop(tunnel_sender.send(Box::new(SyncingWriter::new(stdin, sync_fn(directory)?))));
-        kind_of_output = Kind::Tunnel;
+        output_kind = Kind::Tunnel;
     }
-    let stdout_thread = child.stdout.take().map(|stdout| output.forward_in_thread(kind_of_output, stdout));
+    let stdout_thread = child.stdout.take().map(|stdout| output.forward_in_thread(output_kind, stdout));
     let stderr_thread = child.stderr.take().map(|stderr| output.forward_in_thread(Kind::Stderr, stderr));
-    let (report, events) = mpsc::channel();
-    let report_input = report.clone();
+    let (event_sender, events) = mpsc::channel();
+    let input_event_sender = event_sender.clone();
     thread::spawn(move || {
         drop(forward_input(input, &tunnel));
-        drop(report_input.send(Event::DaemonGone));
+        drop(input_event_sender.send(Event::DaemonDisconnected));
     });
-    let Some(code) = supervise(child, &output, report, &events) else { return Ok(()) };
+    let Some(code) = supervise(child, &output, event_sender, &events) else { return Ok(()) };
     for forwarder in stdout_thread.into_iter().chain(stderr_thread) {
         forwarder.join().map_err(|_| io::Error::other("the process output was lost"))??;
     }
@@ -148,33 +148,33 @@ fn sync_fn(directory: &Path) -> io::Result<impl FnMut() -> io::Result<()> + Send
 
 /// Forwards tunnel frames until the input closes.
 fn forward_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) -> io::Result<()> {
-    let mut open = None;
+    let mut writer = None;
     loop {
         let (kind, content) = frames::read(&mut input)?;
-        open = tunnel.try_iter().last().or(open);
+        writer = tunnel.try_iter().last().or(writer);
         if kind != Kind::Tunnel {
-            open = None;
+            writer = None;
         }
         // The child then finds its tunnel closed, and reports that to the daemon through its exit code.
-        if open.as_mut().is_some_and(|open| open.write_all(&content).is_err()) {
-            open = None;
+        if writer.as_mut().is_some_and(|writer| writer.write_all(&content).is_err()) {
+            writer = None;
         }
     }
 }
 
 /// Returns the child's exit code, or `None` if the child was terminated because the daemon disconnected.
-fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &Receiver<Event>) -> Option<i32> {
+fn supervise(mut child: Child, output: &Output, event_sender: Sender<Event>, events: &Receiver<Event>) -> Option<i32> {
     let process = Pid::from_child(&child);
-    thread::spawn(move || report.send(Event::Exited(child.wait().ok().and_then(|end| end.code()).unwrap_or(-1))));
+    thread::spawn(move || event_sender.send(Event::Exited(child.wait().ok().and_then(|end| end.code()).unwrap_or(-1))));
     loop {
-        match events.recv_timeout(TRAFFIC_REPORT_INTERVAL) {
+        match events.recv_timeout(IO_REPORT_INTERVAL) {
             Ok(Event::Exited(code)) => return Some(code),
             Err(RecvTimeoutError::Timeout) => {
-                if traffic(process).is_some_and(|counts| output.send(Kind::Traffic, &counts).is_err()) {
+                if io_counters(process).is_some_and(|counts| output.send(Kind::IoCounters, &counts).is_err()) {
                     break;
                 }
             }
-            Ok(Event::DaemonGone) | Err(RecvTimeoutError::Disconnected) => break,
+            Ok(Event::DaemonDisconnected) | Err(RecvTimeoutError::Disconnected) => break,
         }
     }
     kill_process(process, Signal::INT).ok();
@@ -186,7 +186,7 @@ fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &
 
 /// Returns the bytes that a process has read and written, on both files and sockets. Old restic versions report no
 /// progress themselves.
-fn traffic(process: Pid) -> Option<Vec<u8>> {
+fn io_counters(process: Pid) -> Option<Vec<u8>> {
     let text = fs::read_to_string(format!("/proc/{}/io", process.as_raw_nonzero())).ok()?;
     let count = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
     Some([count("rchar:")?.to_be_bytes(), count("wchar:")?.to_be_bytes()].concat())

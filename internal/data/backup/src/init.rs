@@ -45,9 +45,9 @@ pub(crate) async fn init(
     let other_node = node.filter(|node| node.id != backups.parts().node).cloned();
     let mut access = Access { address, other_node, secrets };
     let host = node.map(|node| node.hostname.clone());
-    let is_same =
+    let is_same_repository =
         |settings: &BackupSettings| settings.repository == access.address.to_string() && settings.node == host;
-    let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same);
+    let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same_repository);
 
     report("repository", "opening", 0);
     // The configured repository may be missing only because its disk is not mounted.
@@ -67,15 +67,18 @@ pub(crate) async fn init(
     let mut warnings = probe_nodes(backups, &view).await;
     warnings
         .extend(status::status(&view, None, false, backups.now_ms()).into_iter().flat_map(|status| status.warnings));
-    let place = host.map_or_else(|| access.address.to_string(), |host| format!("{} on {host}", access.address));
-    let line =
-        if is_new { format!("Created a repository at {place}.") } else { format!("Opened the repository at {place}.") };
+    let location = host.map_or_else(|| access.address.to_string(), |host| format!("{} on {host}", access.address));
+    let line = if is_new {
+        format!("Created a repository at {location}.")
+    } else {
+        format!("Opened the repository at {location}.")
+    };
     Ok(done(vec![line], warnings))
 }
 
-fn directory_node<'v>(view: &'v View, address: &Address, named: &str) -> Result<Option<&'v Node>, UserError> {
-    match (address.is_directory(), named.is_empty()) {
-        (true, false) => find_node(view, &Hostname::new(named)?).map(Some),
+fn directory_node<'v>(view: &'v View, address: &Address, hostname: &str) -> Result<Option<&'v Node>, UserError> {
+    match (address.is_directory(), hostname.is_empty()) {
+        (true, false) => find_node(view, &Hostname::new(hostname)?).map(Some),
         (true, true) if view.count::<Node>() == 1 => Ok(view.list::<Node>().next()),
         (true, true) => Err(InitError::NodeNeeded.into()),
         (false, false) => Err(InitError::NodeNotNeeded.into()),
@@ -100,7 +103,7 @@ async fn open_or_create(
         Ok(keys) => return Ok(Opened { key_hint: current_key(&keys), is_new: false }),
         Err(error) => error,
     };
-    let by_recovery_key = Access { secrets: access.secrets.with_password(&key.reveal()), ..access.clone() };
+    let recovery_access = Access { secrets: access.secrets.with_password(&key.reveal()), ..access.clone() };
     let is_new = failure::has_reason(&error, "missing");
     if is_new && !may_create {
         let text = format!(
@@ -111,11 +114,11 @@ async fn open_or_create(
     }
     if is_new {
         // Initialize with the recovery key, so that it can open the repository at all times.
-        backups.restic(&by_recovery_key, &Command::Init).await?;
+        backups.restic(&recovery_access, &Command::Init).await?;
     } else if !failure::has_reason(&error, "wrong_key") {
         return Err(error);
     }
-    backups.restic(&by_recovery_key, &Command::AddKey(access.secrets.password.clone())).await?;
+    backups.restic(&recovery_access, &Command::AddKey(access.secrets.password.clone())).await?;
     let keys = backups.write(access, &Command::Lock, &|_| {}).await?;
     Ok(Opened { key_hint: current_key(&keys), is_new })
 }
@@ -138,17 +141,17 @@ fn record(
     view: &View,
     access: &Access,
     node: Option<Hostname>,
-    is_different: bool,
+    is_new_repository: bool,
     actor: &str,
 ) -> Result<Transaction, UserError> {
     let mut transaction = Transaction::new(actor);
-    let keyring = backups.parts().sealing.keyring_for(&mut transaction, view)?;
+    let keyring = backups.parts().encryption.keyring_for(&mut transaction, view)?;
     let secrets = keyring.encrypt_text::<BackupSettings>(CLUSTER_KEY, &access.secrets.to_text()?);
     let secrets = secrets.map_err(|error| AccessError::CredentialsNotEncrypted(error.to_string()))?;
     let repository = access.address.to_string();
     transaction.audit("backup_repository_set", [("repository", repository.clone())]);
     let mut settings = match view.get::<BackupSettings>(CLUSTER_KEY) {
-        Some(before) => BackupSettings { repository, node, secrets, ..before.clone() },
+        Some(previous) => BackupSettings { repository, node, secrets, ..previous.clone() },
         None => BackupSettings {
             repository,
             node,
@@ -162,7 +165,7 @@ fn record(
             drill: Some(schedule::weekly_restore_test()),
         },
     };
-    if is_different {
+    if is_new_repository {
         settings.since_ms = backups.now_ms();
         for result in view.list::<BackupResult>() {
             if result.is_running {
@@ -182,11 +185,11 @@ fn record(
 
 /// Detects a missing restic or a blocking firewall now, rather than during the nightly backup.
 async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
-    let others = view.list::<Node>().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
+    let peers = view.list::<Node>().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
     let probe = async |node: &Node| {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::Probe(Default::default()), &|_, _, _| {}).await
     };
-    let responses = futures_util::future::join_all(others.map(probe)).await;
+    let responses = futures_util::future::join_all(peers.map(probe)).await;
     responses.into_iter().filter_map(Result::err).map(|error| format!("backups will fail {}", error.message)).collect()
 }

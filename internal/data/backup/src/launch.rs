@@ -31,12 +31,12 @@ pub struct HelperResources {
 
 impl HelperResources {
     /// Mounts a file or executable read-only at the same path.
-    pub(crate) fn read(&mut self, path: &Path) {
+    pub(crate) fn mount_read_only(&mut self, path: &Path) {
         self.paths.push((path.to_owned(), path.display().to_string(), false));
     }
 
     /// Mounts a repository directory at the same path, so that restic's messages show the real path.
-    pub(crate) fn directory(&mut self, path: &str, is_writable: bool, creates: bool) {
+    pub(crate) fn mount_repository(&mut self, path: &str, is_writable: bool, creates: bool) {
         if creates {
             self.new_directories.push(path.to_owned());
         } else {
@@ -57,14 +57,14 @@ pub struct InProcess;
 impl Launcher for InProcess {
     fn start(&self, _: HelperResources) -> Call<'_, (Input, ChunkStream<'static>)> {
         Box::pin(async {
-            let (own, other) = std::os::unix::net::UnixStream::pair().map_err(helper_error)?;
-            let other_input = other.try_clone().map_err(helper_error)?;
+            let (daemon_end, helper_end) = std::os::unix::net::UnixStream::pair().map_err(helper_error)?;
+            let helper_input = helper_end.try_clone().map_err(helper_error)?;
             std::thread::spawn(move || {
-                let result = helper::serve(other_input, other.try_clone()?);
-                other.shutdown(std::net::Shutdown::Both).and(result)
+                let result = helper::serve(helper_input, helper_end.try_clone()?);
+                helper_end.shutdown(std::net::Shutdown::Both).and(result)
             });
-            own.set_nonblocking(true).map_err(helper_error)?;
-            let (output, input) = tokio::net::UnixStream::from_std(own).map_err(helper_error)?.into_split();
+            daemon_end.set_nonblocking(true).map_err(helper_error)?;
+            let (output, input) = tokio::net::UnixStream::from_std(daemon_end).map_err(helper_error)?.into_split();
             let chunks = stream::try_unfold(output, |mut output| async move {
                 let mut chunk = BytesMut::with_capacity(64 * 1024);
                 Ok((output.read_buf(&mut chunk).await.map_err(helper_error)? > 0).then(|| (chunk.freeze(), output)))

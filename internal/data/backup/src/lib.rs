@@ -53,7 +53,7 @@ use error::{AccessError, TaskError};
 pub use launch::{HelperResources, InProcess, Input, Launcher};
 pub use lost_cluster::LostCluster;
 pub use restic::{
-    Access, Command, IMAGES_DIR, Restic, ResticBinary, ResticOutput, STORE_FILE, SnapshotMetadata, Traffic, Tunnels,
+    Access, Command, IMAGES_DIR, IoCounters, Restic, ResticBinary, ResticOutput, STORE_FILE, SnapshotMetadata, Tunnels,
 };
 pub use status::{status, volumes};
 
@@ -66,12 +66,12 @@ pub trait Peers: Send + Sync + 'static {
     fn part<'a>(
         &'a self,
         node: &'a Node,
-        orders: BoxStream<'static, v1::PartOrder>,
+        commands: BoxStream<'static, v1::PartOrder>,
     ) -> Call<'a, CallResponses<v1::PartAnswer>>;
     /// Calls [`Backups::lead`] on a node.
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, CallResponses<v1::BackupEvent>>;
     /// Calls [`Volumes::list`] on a node.
-    fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>>;
+    fn volumes<'a>(&'a self, node: &'a Node, timeout: Duration) -> Call<'a, Vec<v1::Volume>>;
 }
 
 /// Writes and checks the files that a backup contains besides volumes.
@@ -88,7 +88,7 @@ pub trait ClusterFiles: Send + Sync + 'static {
 pub struct Parts {
     pub node: NodeId,
     pub store: Arc<dyn Store>,
-    pub sealing: Encryption,
+    pub encryption: Encryption,
     pub deployments: Deployments,
     pub volumes: Volumes,
     pub restic: Arc<dyn Restic>,
@@ -183,19 +183,20 @@ impl Backups {
     pub fn restore(
         &self,
         request: v1::RestoreBackupRequest,
-        by: Requester,
+        requester: Requester,
         listed: v1::ListVolumesResponse,
         authorize: fn(&View, &str, &str) -> Result<(), UserError>,
     ) -> CallResponses<v1::BackupEvent> {
         self.start(move |backups, output| async move {
-            let restore = restore::Restore { backups: &backups, request: &request, by: &by, listed: &listed };
+            let restore =
+                restore::Restore { backups: &backups, request: &request, requester: &requester, listed: &listed };
             output.until_disconnected(restore.run(authorize, &output)).await
         })
     }
 
     /// Starts this node's part of a backup, restore or restore test.
-    pub fn start_part(&self, orders: BoxStream<'static, v1::PartOrder>) -> CallResponses<v1::PartAnswer> {
-        self.start(|backups, output| async move { part::execute(&backups, orders, &output).await })
+    pub fn start_part(&self, commands: BoxStream<'static, v1::PartOrder>) -> CallResponses<v1::PartAnswer> {
+        self.start(|backups, output| async move { part::execute(&backups, commands, &output).await })
     }
 
     /// Serves a directory on this node to restic on another node.
@@ -228,7 +229,7 @@ impl Backups {
         self.parts().deployments.now_ms()
     }
 
-    fn own_host(&self) -> String {
+    fn local_hostname(&self) -> String {
         copies::host_of(&self.parts().store.view(), self.parts().node)
     }
 
@@ -241,7 +242,7 @@ impl Backups {
         let settings = settings::settings(view)?;
         let text = self
             .parts()
-            .sealing
+            .encryption
             .keyring(view)?
             .decrypt_text(settings, &settings.secrets)
             .map_err(|error| AccessError::CredentialsNotDecrypted(error.to_string()))?;
@@ -266,7 +267,7 @@ impl Backups {
         &self,
         access: &Access,
         command: &Command,
-        progress: &(dyn Fn(Traffic) + Sync),
+        progress: &(dyn Fn(IoCounters) + Sync),
     ) -> Result<Vec<u8>, UserError> {
         let result = match self.parts().restic.run(access, command, progress).await {
             Err(error) if restic::failure::has_reason(&error, "locked") => {
@@ -307,10 +308,10 @@ fn done(lines: Vec<String>, warnings: Vec<String>) -> v1::BackupEvent {
 }
 
 fn reporter(output: &Output<v1::BackupEvent>) -> impl Fn(&str, &str, u64) + Sync {
-    |subject, doing, bytes| {
+    |subject, activity, bytes| {
         output.try_send(event(Event::Progress(backup_event::Progress {
             subject: subject.to_owned(),
-            doing: doing.to_owned(),
+            doing: activity.to_owned(),
             bytes,
         })));
     }

@@ -17,7 +17,7 @@ pub(crate) struct PartCall {
     host: String,
     /// Identifies the part in progress output.
     subject: String,
-    orders: mpsc::UnboundedSender<PartOrder>,
+    commands: mpsc::UnboundedSender<PartOrder>,
     responses: CallResponses<PartAnswer>,
 }
 
@@ -34,21 +34,21 @@ impl PartCall {
         subject: &str,
     ) -> Result<PartCall, UserError> {
         let host = copies::host_of(view, node);
-        let (orders, mut sent) = mpsc::unbounded_channel();
-        let sent = stream::poll_fn(move |context| sent.poll_recv(context)).boxed();
+        let (commands, mut receiver) = mpsc::unbounded_channel();
+        let receiver = stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
         let responses = match view.get::<Node>(&node.to_string()) {
-            _ if node == backups.parts().node => Ok(backups.start_part(sent)),
-            Some(record) if !view.is_lost(node) => backups.parts().peers.part(record, sent).await,
+            _ if node == backups.parts().node => Ok(backups.start_part(receiver)),
+            Some(record) if !view.is_lost(node) => backups.parts().peers.part(record, receiver).await,
             Some(_) | None => Err(PartError::NodeLost { host: host.clone() }.into()),
         };
         let responses = responses.map_err(|error| with_host(&host, error))?;
-        Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, responses })
+        Ok(PartCall { subject: format!("{subject} on {host}"), host, commands, responses })
     }
 
     /// Sends a command and waits until the node has executed it.
-    pub(crate) async fn step(&mut self, order: Order, report: Report<'_>) -> Result<Reached, UserError> {
+    pub(crate) async fn step(&mut self, command: Order, report: Report<'_>) -> Result<Reached, UserError> {
         // A node that stopped accepting commands has already sent its error.
-        drop(self.orders.send(PartOrder { order: Some(order) }));
+        drop(self.commands.send(PartOrder { order: Some(command) }));
         loop {
             let response = self.responses.try_next().await;
             let response = response.and_then(|response| response.ok_or_else(|| PartError::ConnectionClosed.into()));

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jaco_controlplane::FoundRepository;
+use jaco_controlplane::SourceRepository;
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1;
 use jaco_scheduler::intent::copies_to_await;
@@ -21,7 +21,7 @@ use crate::{copies, time_text};
 pub struct LostCluster {
     access: Access,
     /// The settings with which the restored cluster will access the repository.
-    pub repository: FoundRepository,
+    pub repository: SourceRepository,
     catalog: Catalog,
 }
 
@@ -31,20 +31,24 @@ async fn restic(access: &Access, command: &Command) -> Result<ResticOutput, User
 
 impl LostCluster {
     /// Opens the repository and lists its backups. This type never writes to the repository.
-    pub async fn open(address: &str, login: v1::RepositoryLogin, key: &RecoveryKey) -> Result<LostCluster, UserError> {
+    pub async fn open(
+        address: &str,
+        credentials: v1::RepositoryLogin,
+        key: &RecoveryKey,
+    ) -> Result<LostCluster, UserError> {
         let address = Address::parse(address)?;
-        let secrets = Secrets::from_credentials(&address, login)?;
-        let own_secrets = secrets.with_password(&key.repository_password()).to_text()?;
+        let secrets = Secrets::from_credentials(&address, credentials)?;
+        let cluster_secrets = secrets.with_password(&key.repository_password()).to_text()?;
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
         // Probe first: `Open` times out on an unresponsive server much sooner than the listing would.
         restic(&access, &Command::Open).await?;
         let catalog =
             Catalog::read(restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
         let saved = catalog.backups.iter().flat_map(|backup| backup.deployments.values());
-        let repository = FoundRepository {
+        let repository = SourceRepository {
             address: access.address.to_string(),
             is_directory: access.address.is_directory(),
-            secrets: own_secrets,
+            secrets: cluster_secrets,
             volumes: saved.flat_map(|saved| &saved.volumes).map(|(_, saved)| saved.volume.clone()).collect(),
         };
         Ok(LostCluster { access, repository, catalog })
@@ -55,11 +59,11 @@ impl LostCluster {
     /// Errors: `backup_not_found`.
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
         let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
-        let none = || match self.catalog.backups.last() {
+        let not_found = || match self.catalog.backups.last() {
             Some(oldest) => BackupError::BeforeOldestBackup { oldest: time_text(oldest.ended_at_ms()) },
             None => BackupError::NoBackupsOfCluster { repository: self.access.name() },
         };
-        found.ok_or_else(|| self.catalog.add_warning(none().into()))
+        found.ok_or_else(|| self.catalog.add_warning(not_found().into()))
     }
 
     /// Returns a warning if the repository may contain backups that could not be listed.

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{creates_volume, may_borrow, owning_deployment};
+use jaco_scheduler::intent::{creates_volume, may_use_foreign_volume, owning_deployment};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
@@ -27,11 +27,11 @@ use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 #[derive(Debug)]
 pub(crate) enum Ownership {
     /// The deployment created the volume, or may use its creator's volume.
-    Ours,
+    Owned,
     /// Another deployment created the volume.
     Foreign { creator: DeploymentName },
     /// Another deployment also claims the volume, and no label is known.
-    Unknown { rival: DeploymentName },
+    Unknown { other: DeploymentName },
 }
 
 /// A deployment whose ownership of a volume is being checked.
@@ -57,16 +57,20 @@ impl<'a> Claimant<'a> {
         records: &[&VolumeCopy],
     ) -> Ownership {
         let is_foreign =
-            |other: &DeploymentName| other != self.name && !may_borrow(self.view, self.spec, volume, other);
+            |other: &DeploymentName| other != self.name && !may_use_foreign_volume(self.view, self.spec, volume, other);
         if let Some(creator) = creator {
-            return if is_foreign(creator) { Ownership::Foreign { creator: creator.clone() } } else { Ownership::Ours };
+            return if is_foreign(creator) {
+                Ownership::Foreign { creator: creator.clone() }
+            } else {
+                Ownership::Owned
+            };
         }
-        let claims_it = |name: &&DeploymentName| creates_volume(self.view, name, volume);
+        let claims_volume = |name: &&DeploymentName| creates_volume(self.view, name, volume);
         let recorded_creators = records.iter().map(|copy| &copy.deployment);
         let writers = records.iter().flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
-        match recorded_creators.chain(writers.filter(claims_it)).find(|other| is_foreign(other)) {
-            Some(rival) => Ownership::Unknown { rival: rival.clone() },
-            None => Ownership::Ours,
+        match recorded_creators.chain(writers.filter(claims_volume)).find(|other| is_foreign(other)) {
+            Some(rival) => Ownership::Unknown { other: rival.clone() },
+            None => Ownership::Owned,
         }
     }
 }
@@ -78,11 +82,11 @@ pub(crate) fn is_named_in(copy: &VolumeCopy, deployment: &DeploymentName) -> boo
 
 /// The volume labels that the nodes reported, by hostname and then by volume name.
 #[derive(Debug, Default)]
-pub(crate) struct Labels(BTreeMap<String, BTreeMap<String, Origin>>);
+pub(crate) struct Labels(BTreeMap<String, BTreeMap<String, VolumeLabel>>);
 
 /// The contents of a volume's labels.
 #[derive(Debug)]
-struct Origin {
+struct VolumeLabel {
     creator: DeploymentName,
     /// See [`VolumeCopy::source`].
     source: String,
@@ -94,8 +98,8 @@ impl Labels {
         let mut labels = Labels::default();
         for volume in volumes {
             let Ok(creator) = DeploymentName::new(&volume.deployment) else { continue };
-            let origin = Origin { creator, source: volume.source.clone() };
-            labels.0.entry(volume.host.clone()).or_default().insert(volume.engine_name.clone(), origin);
+            let label = VolumeLabel { creator, source: volume.source.clone() };
+            labels.0.entry(volume.host.clone()).or_default().insert(volume.engine_name.clone(), label);
         }
         labels
     }
@@ -105,7 +109,7 @@ impl Labels {
         Some(&self.0.get(host)?.get(volume)?.creator)
     }
 
-    fn origin_of(&self, view: &View, copy: &VolumeCopy) -> Option<&Origin> {
+    fn label_of(&self, view: &View, copy: &VolumeCopy) -> Option<&VolumeLabel> {
         if !has_label(copy) {
             return None;
         }
@@ -114,23 +118,23 @@ impl Labels {
 
     /// Returns the copy's record corrected to match its label, or `None` if the label does not contradict the record.
     pub(crate) fn correction(&self, view: &View, copy: &VolumeCopy) -> Option<VolumeCopy> {
-        let origin = self.origin_of(view, copy).filter(|origin| origin.creator != copy.deployment)?;
-        Some(VolumeCopy { deployment: origin.creator.clone(), source: origin.source.clone(), ..copy.clone() })
+        let label = self.label_of(view, copy).filter(|label| label.creator != copy.deployment)?;
+        Some(VolumeCopy { deployment: label.creator.clone(), source: label.source.clone(), ..copy.clone() })
     }
 
     /// Whether the label proves that a copy holds a preview's data that the owning deployment is not allowed to use.
     pub(crate) fn belongs_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
-        let Some(Origin { creator, .. }) = self.origin_of(view, copy) else { return false };
+        let Some(VolumeLabel { creator, .. }) = self.label_of(view, copy) else { return false };
         view.preview(creator).is_some()
-            && !may_borrow(view, view.active_spec(owning_deployment(view, copy)), &copy.volume, creator)
+            && !may_use_foreign_volume(view, view.active_spec(owning_deployment(view, copy)), &copy.volume, creator)
     }
 
     /// Whether the label proves that a copy holds the data of its owning deployment.
     pub(crate) fn confirms_owner(&self, view: &View, copy: &VolumeCopy) -> bool {
-        let is_creator_correct = self.origin_of(view, copy).is_some_and(|origin| origin.creator == copy.deployment);
-        let holder = owning_deployment(view, copy);
+        let is_creator_correct = self.label_of(view, copy).is_some_and(|label| label.creator == copy.deployment);
+        let owner = owning_deployment(view, copy);
         // A deleted deployment has no spec that could show that it declared the volume external.
-        let is_owner_correct = *holder == copy.deployment || view.active_spec(holder).is_some();
+        let is_owner_correct = *owner == copy.deployment || view.active_spec(owner).is_some();
         is_creator_correct && is_owner_correct
     }
 }

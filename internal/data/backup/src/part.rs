@@ -33,7 +33,7 @@ struct CommandStream<'a> {
 impl CommandStream<'_> {
     /// Returns the next command. Cancel safe.
     async fn next(&mut self) -> Result<Order, UserError> {
-        self.commands.next().await.and_then(|order| order.order).ok_or_else(|| PartError::Aborted.into())
+        self.commands.next().await.and_then(|command| command.order).ok_or_else(|| PartError::Aborted.into())
     }
 
     /// Acknowledges the last command and waits for the next.
@@ -69,10 +69,10 @@ pub(crate) async fn execute(
             Ok(_) => Ok(Reached::default()),
             Err(_) => Err(PartError::RestoreRunning.into()),
         },
-        Order::Save(order) => save::save(backups, &access?, &order, commands).await,
-        Order::Fetch(order) => fetch::restore(backups, &access?, &order, commands).await,
-        Order::Drill(order) => fetch::test_restore(backups, &access?, &order, output).await,
-        Order::Duplicate(order) => output.until_disconnected(duplicate::duplicate(backups, &order, output)).await,
+        Order::Save(command) => save::save(backups, &access?, &command, commands).await,
+        Order::Fetch(command) => fetch::restore(backups, &access?, &command, commands).await,
+        Order::Drill(command) => fetch::test_restore(backups, &access?, &command, output).await,
+        Order::Duplicate(command) => output.until_disconnected(duplicate::duplicate(backups, &command, output)).await,
         Order::CatchUp(_)
         | Order::Settle(_)
         | Order::Freeze(_)

@@ -94,7 +94,7 @@ pub enum Command {
 
 /// The bytes that restic has read and written so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Traffic {
+pub struct IoCounters {
     /// Bytes read from files and from the repository.
     pub read: u64,
     /// Bytes written to files and to the repository.
@@ -121,6 +121,6 @@ pub trait Restic: Send + Sync + 'static {
         &'a self,
         access: &'a Access,
         command: &'a Command,
-        progress: &'a (dyn Fn(Traffic) + Sync),
+        progress: &'a (dyn Fn(IoCounters) + Sync),
     ) -> Call<'a, ResticOutput>;
 }

@@ -17,7 +17,7 @@ use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
 use jaco_scheduler::intent::{
-    AbandonedCopy, CopyChoice, check_keeps_volumes, creates_volume, owning_deployment, take_restored,
+    AbandonedCopy, CopyChoice, adopt_restored_copies, check_volumes_not_abandoned, creates_volume, owning_deployment,
 };
 use jaco_scheduler::{node_name, renamed_copy_on};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
@@ -61,13 +61,13 @@ impl Plan {
             bytes: step.saved.bytes,
             replaces_content: step.replaces_content,
         };
-        let facts =
+        let inputs =
             |step: &Step| format!("{} {} {} {}", step.copy.volume, step.node, step.snapshot, step.replaces_content);
         v1::RestorePlan {
             volumes: self.steps.iter().map(volume).collect(),
             notes: self.notes.clone(),
             unmet: self.unmet.iter().map(|error| error.message.clone()).collect(),
-            digest: jaco_types::derived_volume_name(&Vec::from_iter(self.steps.iter().map(facts)).join("\n")),
+            digest: jaco_types::derived_volume_name(&Vec::from_iter(self.steps.iter().map(inputs)).join("\n")),
         }
     }
 }
@@ -76,7 +76,7 @@ impl Plan {
 pub(crate) struct Restore<'a> {
     pub(crate) backups: &'a Backups,
     pub(crate) request: &'a v1::RestoreBackupRequest,
-    pub(crate) by: &'a Requester,
+    pub(crate) requester: &'a Requester,
     /// The volumes that the nodes reported.
     pub(crate) listed: &'a v1::ListVolumesResponse,
 }
@@ -102,7 +102,7 @@ impl Restore<'_> {
         };
         let labels = Labels::of(&self.listed.volumes);
         let with_data = corrected_copies(&view, &labels, &catalog);
-        let facts = plan::PlanInputs {
+        let inputs = plan::PlanInputs {
             view: &view,
             catalog: &catalog,
             listed: self.listed,
@@ -111,20 +111,20 @@ impl Restore<'_> {
             request,
         };
         let second = (!request.second.is_empty() || request.from_copies)
-            .then(|| second_deployment::SecondDeployment::plan(&facts, backups, self.by));
+            .then(|| second_deployment::SecondDeployment::plan(&inputs, backups, self.requester));
         let second = second.transpose().map_err(|error| catalog.add_warning(error))?;
         let in_place = if second.is_some() {
             Plan::default()
         } else {
-            facts.plan().map_err(|error| catalog.add_warning(error))?
+            inputs.plan().map_err(|error| catalog.add_warning(error))?
         };
         let plan = second.as_ref().map_or(&in_place, |second| &second.plan);
         for step in &plan.steps {
             // The operator needs permission for both the source data and the target volume.
             [&step.saved.volume, &step.copy.volume]
                 .into_iter()
-                .try_for_each(|volume| authorize(&view, self.by.identity.as_str(), volume))?;
-            check_keeps_volumes(&view, step.node)?;
+                .try_for_each(|volume| authorize(&view, self.requester.identity.as_str(), volume))?;
+            check_volumes_not_abandoned(&view, step.node)?;
         }
         let mut rendered = plan.render(&view);
         rendered.notes.extend(catalog.warning());
@@ -196,7 +196,7 @@ impl Restore<'_> {
     }
 
     async fn audit(&self, view: &View, plan: &Plan) -> Result<(), UserError> {
-        let mut transaction = Transaction::new(self.by.identity.as_str());
+        let mut transaction = Transaction::new(self.requester.identity.as_str());
         for step in &plan.steps {
             let host = copies::host_of(view, step.node);
             let (event, source) = if self.request.from_copies {
@@ -221,9 +221,9 @@ impl Restore<'_> {
     ) -> Result<(), UserError> {
         let mut by_node: BTreeMap<NodeId, Fetch> = BTreeMap::new();
         for step in steps {
-            let order = by_node.entry(step.node).or_default();
-            order.discards_content = self.request.discards_content;
-            order.volumes.push(fetch::Volume {
+            let command = by_node.entry(step.node).or_default();
+            command.discards_content = self.request.discards_content;
+            command.volumes.push(fetch::Volume {
                 snapshot: step.snapshot.clone(),
                 saved_name: step.saved.volume.clone(),
                 engine_name: step.copy.volume.clone(),
@@ -231,18 +231,18 @@ impl Restore<'_> {
                 deployment: label_deployment(view, &step.copy).map(ToString::to_string).unwrap_or_default(),
             });
         }
-        let first_order = if self.request.from_copies { Order::Duplicate } else { Order::Fetch };
+        let first_command = if self.request.from_copies { Order::Duplicate } else { Order::Fetch };
         let mut fetches = Vec::new();
-        for (node, order) in by_node {
+        for (node, command) in by_node {
             fetches.push(async move {
                 let mut call = PartCall::open(self.backups, view, node, name.as_str()).await?;
-                call.step(first_order(order), report).await.map(|_| call)
+                call.step(first_command(command), report).await.map(|_| call)
             });
         }
         let mut calls = try_join_all(fetches).await?;
         if self.request.from_copies {
             return self
-                .commit(|view| Ok(superseded::resolve_divergence(view, steps, self.by.identity.as_str())))
+                .commit(|view| Ok(superseded::resolve_divergence(view, steps, self.requester.identity.as_str())))
                 .await;
         }
         self.check_is_unchanged(view, steps).await?;
@@ -272,7 +272,7 @@ impl Restore<'_> {
             return Ok(());
         }
         let restored = Vec::from_iter(steps.iter().map(|step| (&step.copy, step.node)));
-        self.commit(|view| take_restored(view, &restored, self.by.identity.as_str()).map(Some)).await
+        self.commit(|view| adopt_restored_copies(view, &restored, self.requester.identity.as_str()).map(Some)).await
     }
 
     /// Plans and commits a transaction on a view that includes the nodes' reports.
@@ -296,7 +296,7 @@ impl Restore<'_> {
             if replaces_lost_node && !view.is_lost(copy.node) {
                 return Err(RestoreError::NodeIsBack { name: copy.name(), host }.into());
             }
-            let has_moved = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_superseded());
+            let has_moved = view.copy_on(&copy.volume, copy.node).is_none_or(|current| current.is_superseded());
             if has_moved {
                 return Err(RestoreError::CopyMoved { name: copy.name(), host }.into());
             }
@@ -307,17 +307,17 @@ impl Restore<'_> {
     /// Marks the restored copy as valid. The copy on a node that may come back becomes a diverged copy.
     async fn mark_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         let plan = |view: &View| {
-            let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
-            let taken = renamed_copy_on(view, &copy.volume, *node).unwrap_or_else(own);
+            let new_copy = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
+            let restored_copy = renamed_copy_on(view, &copy.volume, *node).unwrap_or_else(new_copy);
             let instead_of = (!copy.writers.is_empty())
-                .then_some(AbandonedCopy::Restored { node: copy.node, saved_at_ms: saved.saved_at_ms });
+                .then_some(AbandonedCopy::Restored { node: copy.node, backup_time_ms: saved.saved_at_ms });
             let choice = CopyChoice {
-                volume: taken.volume.clone(),
-                take: Some(taken),
+                volume: restored_copy.volume.clone(),
+                selected: Some(restored_copy),
                 instead_of,
                 absent_on: Default::default(),
             };
-            choice.plan(view, self.by.identity.as_str()).map(|(transaction, _)| Some(transaction))
+            choice.plan(view, self.requester.identity.as_str()).map(|(transaction, _)| Some(transaction))
         };
         self.commit(plan).await
     }

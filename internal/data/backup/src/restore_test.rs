@@ -42,7 +42,7 @@ pub(crate) async fn run_restore_test(
 
     let mut errors = Vec::new();
     let mut not_saved = Vec::new();
-    for name in copies::to_save(view, settings::settings(view)?).into_keys() {
+    for name in copies::to_back_up(view, settings::settings(view)?).into_keys() {
         let Some(saved) = catalog.backups_of(name).next() else {
             not_saved.push(format!("{name} has no backup yet."));
             continue;

@@ -31,10 +31,10 @@ struct Candidate {
 /// backup that appears complete.
 pub(crate) fn expired_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
     let kept_parts = kept_parts(view, catalog, settings, now_ms);
-    let taken = Vec::from_iter(
+    let candidate = Vec::from_iter(
         catalog.backups.iter().map(|backup| Candidate { time_ms: backup.taken_at_ms, is_complete: backup.is_complete }),
     );
-    let kept_stores = kept_positions(&taken, settings.policy(None).keep, now_ms);
+    let kept_stores = kept_positions(&candidate, settings.policy(None).keep, now_ms);
     let mut expired_stores = Vec::new();
     let mut expired_parts = Vec::new();
     for (position, backup) in catalog.backups.iter().enumerate() {
@@ -62,10 +62,10 @@ fn kept_parts<'c>(
     let mut kept = BTreeSet::new();
     for name in catalog.deployments() {
         let all = Vec::from_iter(catalog.backups_of(name));
-        let taken = Vec::from_iter(
+        let candidate = Vec::from_iter(
             all.iter().map(|saved| Candidate { time_ms: saved.taken_at_ms(), is_complete: saved.is_complete }),
         );
-        let positions = kept_positions(&taken, settings.policy(Some(name)).keep, now_ms);
+        let positions = kept_positions(&candidate, settings.policy(Some(name)).keep, now_ms);
         kept.extend(positions.into_iter().filter_map(|position| all.get(position)).flat_map(|saved| saved.snapshots()));
     }
     // A volume that was excluded or lost with its node is in no newer backup. Keep its last backup as long as its
@@ -88,8 +88,8 @@ fn kept_parts<'c>(
 fn kept_positions(backups: &[Candidate], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
     // A timestamp in the future comes from a wrong clock. Such a backup is kept, and displaces no other.
     let (future, past): (Vec<_>, Vec<_>) =
-        backups.iter().copied().enumerate().partition(|(_, taken)| taken.time_ms > now_ms);
-    let complete = Vec::from_iter(past.iter().copied().filter(|(_, taken)| taken.is_complete));
+        backups.iter().copied().enumerate().partition(|(_, candidate)| candidate.time_ms > now_ms);
+    let complete = Vec::from_iter(past.iter().copied().filter(|(_, candidate)| candidate.is_complete));
     let mut kept = BTreeSet::from_iter(future.into_iter().map(|(position, _)| position));
     kept.extend(by_policy(&past, keep));
     kept.extend(by_policy(&complete, keep));
@@ -98,13 +98,15 @@ fn kept_positions(backups: &[Candidate], keep: Retention, now_ms: u64) -> BTreeS
 
 /// Takes backups with their positions, newest first, and returns the positions to keep.
 fn by_policy(backups: &[(usize, Candidate)], keep: Retention) -> Vec<usize> {
-    let newest = backups.first().map_or(0, |(_, taken)| taken.time_ms);
-    let is_recent = |taken: &Candidate| u128::from(newest.saturating_sub(taken.time_ms)) <= keep.within.as_millis();
-    let mut kept = Vec::from_iter(backups.iter().filter(|(_, taken)| is_recent(taken)).map(|(position, _)| *position));
+    let newest = backups.first().map_or(0, |(_, candidate)| candidate.time_ms);
+    let is_recent =
+        |candidate: &Candidate| u128::from(newest.saturating_sub(candidate.time_ms)) <= keep.within.as_millis();
+    let mut kept =
+        Vec::from_iter(backups.iter().filter(|(_, candidate)| is_recent(candidate)).map(|(position, _)| *position));
     let mut keep_last_of = |count: u32, period: fn(Date) -> (i16, i16)| {
         let mut seen = BTreeSet::new();
-        let lasts = backups.iter().filter(|(_, taken)| seen.insert(period(date(taken.time_ms))));
-        kept.extend(lasts.take(count as usize).map(|(position, _)| *position));
+        let last_per_period = backups.iter().filter(|(_, candidate)| seen.insert(period(date(candidate.time_ms))));
+        kept.extend(last_per_period.take(count as usize).map(|(position, _)| *position));
     };
     keep_last_of(keep.daily, |date| (date.year(), date.day_of_year()));
     keep_last_of(keep.weekly, |date| (date.iso_week_date().year(), date.iso_week_date().week().into()));
@@ -191,9 +193,9 @@ mod tests {
         ) {
             let keep = Retention { within: Duration::from_hours(within), daily, weekly, monthly: 1 };
             let now_ms = NEW_YEAR_2027 - 500 * HOUR;
-            let taken = |(age, is_complete): (u64, bool)| Candidate { time_ms: NEW_YEAR_2027 - age * HOUR, is_complete };
-            let all = Vec::from_iter(ages.into_iter().map(taken));
-            let complete = Vec::from_iter(all.iter().copied().filter(|taken| taken.is_complete && taken.time_ms <= now_ms));
+            let candidate = |(age, is_complete): (u64, bool)| Candidate { time_ms: NEW_YEAR_2027 - age * HOUR, is_complete };
+            let all = Vec::from_iter(ages.into_iter().map(candidate));
+            let complete = Vec::from_iter(all.iter().copied().filter(|candidate| candidate.is_complete && candidate.time_ms <= now_ms));
             let kept = |backups: &[Candidate]| {
                 BTreeSet::from_iter(kept_positions(backups, keep, now_ms).into_iter().map(|position| backups[position]))
             };

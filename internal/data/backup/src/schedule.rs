@@ -37,7 +37,7 @@ pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timi
         lacks_backup: false,
     };
     let mut all = vec![timing(BackupSubject::Store, settings.policy(None).schedule, 0)];
-    for name in copies::to_save(view, settings).into_keys() {
+    for name in copies::to_back_up(view, settings).into_keys() {
         // Avoid freezing a new deployment while it initializes its database.
         let active = view.get::<Deployment>(name.as_str()).map(|deployment| deployment.active_revision);
         let revision =

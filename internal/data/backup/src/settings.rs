@@ -29,14 +29,14 @@ pub(crate) fn change(
 ) -> Result<Option<Transaction>, UserError> {
     let before = settings(view)?;
     let mut after = before.clone();
-    let earlier = if request.deployment.is_empty() {
+    let overrides = if request.deployment.is_empty() {
         &mut after.cluster
     } else {
         after.deployments.entry(known_deployment(view, before, &request.deployment)?).or_default()
     };
-    let chosen = choices(request, now_ms)?;
-    *earlier = if request.resets { chosen } else { chosen.or(earlier) };
-    after.deployments.retain(|_, choices| *choices != BackupOverrides::default());
+    let requested = requested_overrides(request, now_ms)?;
+    *overrides = if request.resets { requested } else { requested.or(overrides) };
+    after.deployments.retain(|_, requested_overrides| *requested_overrides != BackupOverrides::default());
     for name in &request.leave_out {
         check_volume(view, name)?;
         after.left_out.insert(name.clone());
@@ -58,13 +58,13 @@ pub(crate) fn change(
         return Ok(None);
     }
     let mut transaction = Transaction::new(actor);
-    let facts = [
+    let fields = [
         ("deployment", request.deployment.clone()),
         ("left_out", request.leave_out.join(",")),
         ("included", request.include.join(",")),
         ("paused", request.is_paused.map(|is_paused| is_paused.to_string()).unwrap_or_default()),
     ];
-    transaction.audit("backup_settings_changed", facts.into_iter().filter(|(_, value)| !value.is_empty()));
+    transaction.audit("backup_settings_changed", fields.into_iter().filter(|(_, value)| !value.is_empty()));
     transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY));
     transaction.within_quota(Growth::default()).put(after);
     Ok(Some(transaction))
@@ -96,14 +96,15 @@ fn check_volume(view: &View, name: &str) -> Result<(), UserError> {
     Err(SettingsError::NoVolume(name.to_owned()).into())
 }
 
-fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupOverrides, UserError> {
+fn requested_overrides(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupOverrides, UserError> {
     if request.freeze_limit_ms.is_some_and(|limit| limit == 0 || Duration::from_millis(limit) > MAX_FREEZE) {
         return Err(SettingsError::FreezeLimit.into());
     }
-    let chosen = request.schedule.as_ref().map(|given| schedule(given, now_ms)).transpose()?;
+    let requested =
+        request.schedule.as_ref().map(|requested_schedule| schedule(requested_schedule, now_ms)).transpose()?;
     Ok(BackupOverrides {
-        is_off: chosen.as_ref().map(Option::is_none),
-        schedule: chosen.flatten(),
+        is_off: requested.as_ref().map(Option::is_none),
+        schedule: requested.flatten(),
         keep_within_ms: request.keep_within_ms,
         keep_daily: request.keep_daily,
         keep_weekly: request.keep_weekly,
@@ -112,19 +113,19 @@ fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupOver
     })
 }
 
-fn schedule(given: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>, UserError> {
+fn schedule(requested_schedule: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>, UserError> {
     /// Exceeds the maximum number of runs per day, so that every gap in a day is checked.
     const SAMPLES: usize = 100;
-    if given.cron.is_empty() {
+    if requested_schedule.cron.is_empty() {
         return Ok(None);
     }
-    let time_zone = if given.time_zone.is_empty() { "UTC" } else { &given.time_zone };
-    let schedule = Schedule { cron: given.cron.clone(), time_zone: time_zone.to_owned() };
+    let time_zone = if requested_schedule.time_zone.is_empty() { "UTC" } else { &requested_schedule.time_zone };
+    let schedule = Schedule { cron: requested_schedule.cron.clone(), time_zone: time_zone.to_owned() };
     let first = schedule.next_after(now_ms).map_err(SettingsError::Schedule)?;
     let times =
         Vec::from_iter(std::iter::successors(Some(first), |time| schedule.next_after(*time).ok()).take(SAMPLES));
     if times.windows(2).any(|pair| pair[1] - pair[0] < MIN_INTERVAL_MS) {
-        return Err(SettingsError::TooOften { cron: given.cron.clone() }.into());
+        return Err(SettingsError::TooOften { cron: requested_schedule.cron.clone() }.into());
     }
     Ok(Some(schedule))
 }

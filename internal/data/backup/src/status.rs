@@ -23,9 +23,9 @@ pub fn status(view: &View, deployment: Option<&str>, is_scoped: bool, now_ms: u6
     let volumes = volumes(view, deployment);
     // Report a failure of the entire run only once.
     let store_error =
-        timings.iter().find(|timing| timing.subject == BackupSubject::Store).and_then(|store| reason(store, false));
+        timings.iter().find(|timing| timing.subject == BackupSubject::Store).and_then(|store| last_error(store, false));
     let is_repeated = |timing: &Timing<'_>| {
-        timing.subject.deployment().is_some() && store_error.is_some() && reason(timing, false) == store_error
+        timing.subject.deployment().is_some() && store_error.is_some() && last_error(timing, false) == store_error
     };
     let mut warnings = Vec::from_iter(
         timings
@@ -53,9 +53,9 @@ pub fn status(view: &View, deployment: Option<&str>, is_scoped: bool, now_ms: u6
 /// Returns the copies that services use, in all deployments or in one, each with its newest backup.
 pub fn volumes(view: &View, deployment: Option<&str>) -> Vec<backup_status::Volume> {
     let is_listed = |copy: &&VolumeCopy| {
-        let is_of_interest =
+        let is_relevant =
             if view.is_lost(copy.node) { copies::is_needed(view, copy) } else { copies::is_used(view, copy) };
-        is_of_interest && deployment.is_none_or(|wanted| wanted == copies::listed_under(view, copy).as_str())
+        is_relevant && deployment.is_none_or(|wanted| wanted == copies::listed_under(view, copy).as_str())
     };
     let mut volumes = Vec::from_iter(copies::with_data(view).filter(is_listed).map(|copy| volume(view, copy)));
     volumes.sort_by(|a, b| (&a.name, &a.host).cmp(&(&b.name, &b.host)));
@@ -79,8 +79,8 @@ fn volume(view: &View, copy: &VolumeCopy) -> backup_status::Volume {
 }
 
 fn task(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms: u64) -> backup_status::Task {
-    let never = BackupResult::new(timing.subject.clone());
-    let result = timing.result.unwrap_or(&never);
+    let empty_result = BackupResult::new(timing.subject.clone());
+    let result = timing.result.unwrap_or(&empty_result);
     let policy = settings.policy(timing.subject.deployment());
     let milliseconds = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let policy = backup_status::Policy {
@@ -102,7 +102,7 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms:
         is_running: result.is_running,
         is_overdue: timing.is_overdue(now_ms),
         error_code: result.failure.as_ref().map(|failure| failure.code.clone()).unwrap_or_default(),
-        error: reason(timing, is_scoped).unwrap_or_default(),
+        error: last_error(timing, is_scoped).unwrap_or_default(),
         took_ms: result.took_ms,
         frozen_ms: result.frozen_ms,
         added_bytes: result.added_bytes,
@@ -111,7 +111,7 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms:
 }
 
 /// Returns the last error. A scoped caller sees only its code, because the message may name the repository.
-fn reason(timing: &Timing<'_>, is_scoped: bool) -> Option<String> {
+fn last_error(timing: &Timing<'_>, is_scoped: bool) -> Option<String> {
     let failure = timing.result?.failure.as_ref()?;
     Some(if is_scoped { format!("{}; details require the admin role", failure.code) } else { failure.message.clone() })
 }
@@ -123,8 +123,8 @@ fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_
         BackupSubject::Drill => ("restore test".to_owned(), "verify".to_owned()),
         BackupSubject::Prune => ("prune of old backups".to_owned(), "prune".to_owned()),
     };
-    if let Some(reason) = reason(timing, is_scoped) {
-        return Some(format!("the last {subject} failed: {reason}"));
+    if let Some(last_error) = last_error(timing, is_scoped) {
+        return Some(format!("the last {subject} failed: {last_error}"));
     }
     let is_running = timing.result.is_some_and(|result| result.is_running);
     let advice = if is_running { "it is running now".to_owned() } else { format!("run `jaco backup {command}`") };
@@ -133,8 +133,8 @@ fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_
 
 fn same_node_warning(settings: &BackupSettings, volumes: &[backup_status::Volume]) -> Option<String> {
     let node = settings.node.as_ref()?;
-    let beside = volumes.iter().filter(|volume| volume.host == node.as_str() && !volume.is_left_out);
-    let names = Vec::from_iter(beside.map(|volume| volume.name.as_str()));
+    let on_repository_node = volumes.iter().filter(|volume| volume.host == node.as_str() && !volume.is_left_out);
+    let names = Vec::from_iter(on_repository_node.map(|volume| volume.name.as_str()));
     (!names.is_empty()).then(|| {
         format!(
             "{node} stores both the repository and {}; if that server is lost, their backups are lost too",

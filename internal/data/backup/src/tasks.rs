@@ -86,21 +86,26 @@ pub(crate) async fn run_for_operator(
     Ok(done(lines, status.map(|status| status.warnings).unwrap_or_default()))
 }
 
-fn requested_task(view: &View, wanted: Option<backup_task_request::Task>, labels: Labels) -> Result<Task, UserError> {
+fn requested_task(
+    view: &View,
+    requested: Option<backup_task_request::Task>,
+    labels: Labels,
+) -> Result<Task, UserError> {
     use backup_task_request::Task as Wanted;
     let settings = settings::settings(view)?;
-    match wanted {
+    match requested {
         Some(Wanted::Drill(drill)) if drill.recovery_key.is_empty() => Ok(Task::RestoreTest(None)),
         Some(Wanted::Drill(drill)) => Ok(Task::RestoreTest(Some(init::check_recovery_key(view, &drill.recovery_key)?))),
         Some(Wanted::Backup(_) | Wanted::Prune(_)) if settings.is_paused => Err(TaskError::Paused.into()),
         Some(Wanted::Backup(backup)) => {
             let named = backup.deployments.iter().map(|name| settings::known_deployment(view, settings, name));
             let named = named.collect::<Result<BTreeSet<_>, _>>()?;
-            let is_off =
-                |name: &DeploymentName| settings.deployments.get(name).is_some_and(|own| own.is_off == Some(true));
+            let is_off = |name: &DeploymentName| {
+                settings.deployments.get(name).is_some_and(|overrides| overrides.is_off == Some(true))
+            };
             let is_wanted =
                 |name: &&DeploymentName| if named.is_empty() { !is_off(name) } else { named.contains(*name) };
-            let deployments = copies::to_save(view, settings).into_keys().filter(is_wanted).cloned().collect();
+            let deployments = copies::to_back_up(view, settings).into_keys().filter(is_wanted).cloned().collect();
             Ok(Task::Backup { deployments, labels })
         }
         Some(Wanted::Prune(_)) => Ok(Task::Prune),
@@ -166,7 +171,7 @@ async fn run(
         return Err(TaskError::NoLeader.into());
     };
     let subjects = task.subjects();
-    let began = Instant::now();
+    let started = Instant::now();
     let started_at_ms = backups.now_ms();
     let begin = |view: &View, transaction: &mut Transaction| {
         for subject in &subjects {
@@ -191,7 +196,7 @@ async fn run(
         let errors = Vec::from_iter(result.as_ref().err().cloned());
         outcomes.entry(subject.clone()).or_insert_with(|| Outcome {
             errors,
-            took: began.elapsed(),
+            duration: started.elapsed(),
             ..Outcome::default()
         });
     }
@@ -298,31 +303,31 @@ async fn record(
 }
 
 fn failure(transaction: &mut Transaction, subject: &BackupSubject, error: &UserError) -> BackupFailure {
-    let facts = [("task", subject.task()), ("code", error.code.as_str())];
+    let fields = [("task", subject.task()), ("code", error.code.as_str())];
     transaction.audit(
         "backup_failed",
-        facts.into_iter().chain(subject.deployment().map(|name| ("deployment", name.as_str()))),
+        fields.into_iter().chain(subject.deployment().map(|name| ("deployment", name.as_str()))),
     );
     BackupFailure { code: error.code.as_str().to_owned(), message: error.message.clone() }
 }
 
 fn record_outcomes(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSubject, Outcome>) {
     for (subject, outcome) in outcomes {
-        let before = result_of(view, subject);
+        let previous = result_of(view, subject);
         let failure = join_errors(outcome.errors.clone()).map(|error| failure(transaction, subject, &error));
         let reads_all = matches!(subject, BackupSubject::Drill | BackupSubject::Prune);
-        let meets_damage = reads_all && outcome.errors.iter().any(is_damage);
+        let found_damage = reads_all && outcome.errors.iter().any(is_damage);
         transaction.put(BackupResult {
             is_running: false,
             cut_offs: 0,
-            has_met_damage: meets_damage || (before.has_met_damage && failure.is_some()),
-            succeeded_at_ms: if failure.is_none() { Some(before.started_at_ms) } else { before.succeeded_at_ms },
+            has_met_damage: found_damage || (previous.has_met_damage && failure.is_some()),
+            succeeded_at_ms: if failure.is_none() { Some(previous.started_at_ms) } else { previous.succeeded_at_ms },
             failure,
-            took_ms: u64::try_from(outcome.took.as_millis()).unwrap_or(u64::MAX),
+            took_ms: u64::try_from(outcome.duration.as_millis()).unwrap_or(u64::MAX),
             frozen_ms: outcome.frozen_ms,
             added_bytes: outcome.added_bytes,
-            volumes: newest_volumes(view, &outcome.volumes, &before.volumes),
-            ..before
+            volumes: newest_volumes(view, &outcome.volumes, &previous.volumes),
+            ..previous
         });
     }
     if outcomes.get(&BackupSubject::Store).is_some_and(|store| store.errors.is_empty()) {

@@ -27,13 +27,13 @@ pub(crate) async fn serve(
     let Address::Directory(directory) = &address else { return Err(ProcessError::NoDirectory.into()) };
     let program = find_executable("sftp-server", "openssh-sftp-server")?;
     let mut resources = HelperResources::default();
-    resources.directory(directory, true, first.creates);
-    resources.read(&program);
+    resources.mount_repository(directory, true, first.creates);
+    resources.mount_read_only(&program);
     // The server refuses to run as a user that has no name.
-    resources.read("/etc/passwd".as_ref());
-    let order =
+    resources.mount_read_only("/etc/passwd".as_ref());
+    let helper_request =
         HelperRequest { program, tunnel: Some(TunnelEnd::Server(directory.into())), ..HelperRequest::default() };
-    let launched = launch(launcher, resources, &order).await;
+    let launched = launch(launcher, resources, &helper_request).await;
     let (mut input, mut frames) =
         launched.map_err(|error| if is_missing_path(&error) { failure::missing(directory) } else { error })?;
     let requesting = async {
@@ -53,7 +53,7 @@ pub(crate) async fn serve(
                 (Kind::Exited, _) => {
                     return Err(ProcessError::SftpServer { directory: directory.clone() }.into());
                 }
-                (Kind::Request | Kind::TunnelEnd | Kind::Stdout | Kind::Stderr | Kind::Traffic, _) => {}
+                (Kind::Request | Kind::TunnelEnd | Kind::Stdout | Kind::Stderr | Kind::IoCounters, _) => {}
             }
         }
     };

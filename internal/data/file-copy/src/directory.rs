@@ -82,13 +82,13 @@ impl<'a> Directory<'a> {
     }
 
     /// Sets the metadata of the directories.
-    pub(crate) fn complete(&self) -> io::Result<()> {
+    pub(crate) fn apply_directory_metadata(&self) -> io::Result<()> {
         self.unfinished.iter().rev().try_for_each(|entry| set_metadata(&self.locate(&entry.path)?, entry))
     }
 
     /// Sets the metadata of the directories, and syncs everything to disk.
     pub(crate) fn finish(self) -> io::Result<()> {
-        self.complete().and_then(|()| sync(self.root))
+        self.apply_directory_metadata().and_then(|()| sync(self.root))
     }
 }
 

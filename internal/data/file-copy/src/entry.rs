@@ -73,8 +73,8 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 /// returns whether to descend into a directory. Links are not followed, and entries that disappear during the walk are
 /// skipped.
 pub fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<bool>) -> io::Result<()> {
-    let mut waiting = vec![PathBuf::new()];
-    while let Some(path) = waiting.pop() {
+    let mut pending = vec![PathBuf::new()];
+    while let Some(path) = pending.pop() {
         let mut children = || {
             let Some(metadata) = if_present(root.join(&path).symlink_metadata())? else { return Ok(Vec::new()) };
             if !(visit(&path, &metadata)? && metadata.is_dir()) {
@@ -88,7 +88,7 @@ pub fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<b
         };
         let mut children = children().map_err(at_path(Path::new(".").join(&path)))?;
         children.sort();
-        waiting.extend(children.into_iter().rev());
+        pending.extend(children.into_iter().rev());
     }
     Ok(())
 }

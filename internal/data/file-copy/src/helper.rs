@@ -117,7 +117,7 @@ fn perform(
     match operation {
         Operation::Clear => clear(&root)?,
         Operation::Fill => clear(&root).and_then(|()| tarball::unpack(&root, &mut body))?,
-        Operation::Seed(before) => seeded = seed::seed(&root, &mut body, before)?,
+        Operation::Seed(previous) => seeded = seed::seed(&root, &mut body, previous)?,
         Operation::WriteSecrets => write_secrets(&root, &mut body)?,
         Operation::Measure => serde_json::to_writer(&mut response, &disk_usage::measure(&root)?)?,
         Operation::Sync => sync(&root)?,

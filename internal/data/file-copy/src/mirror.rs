@@ -73,7 +73,7 @@ struct SentFile {
     inode: u64,
     /// The file's `ctime` when it was sent. `None` if a later write could leave it unchanged, in which case the next
     /// pass must compare the content.
-    changed: Option<ChangeTime>,
+    change_time: Option<ChangeTime>,
     blocks: Blocks,
 }
 
@@ -81,8 +81,8 @@ struct SentFile {
 struct StaleFile {
     entry: Entry,
     inode: u64,
-    /// See [`SentFile::changed`]. Determined when `entry` is read, which may be long before the content is read.
-    changed: Option<ChangeTime>,
+    /// See [`SentFile::change_time`]. Determined when `entry` is read, which may be long before the content is read.
+    change_time: Option<ChangeTime>,
     blocks: Blocks,
 }
 
@@ -97,13 +97,13 @@ impl Sender {
     /// Before the first pass, the directory may contain anything, such as an earlier copy.
     pub(crate) fn pass_into(&mut self, root: &Path, target: &Path, pass: SyncPass) -> io::Result<()> {
         if self.0.is_empty() {
-            self.0 = read_copy(root, target)?;
+            self.0 = index_existing_copy(root, target)?;
         }
         let mut directory = Directory::new(target);
         let large = self.send_all_but_large(root, &mut directory, pass)?;
         let copy = |file| send_large_file(root, file, &mut Directory::new(target));
         self.0.extend(in_parallel(large, |file| file.entry.size, copy)?);
-        directory.complete()
+        directory.apply_directory_metadata()
     }
 
     pub(crate) fn pass(&mut self, root: &Path, output: &mut impl Write) -> io::Result<()> {
@@ -121,7 +121,7 @@ impl Sender {
         receiver: &mut impl Receiver,
         pass: SyncPass,
     ) -> io::Result<Vec<StaleFile>> {
-        let mut before = std::mem::take(&mut self.0);
+        let mut previous_pass = std::mem::take(&mut self.0);
         let mut first_names = HashMap::new();
         let mut large = Vec::new();
         walk(root, |path, metadata| {
@@ -132,22 +132,23 @@ impl Sender {
             if matches!(&entry.kind, EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first))) {
                 return Ok(false);
             }
-            let known = before.remove(path).flatten();
+            let previous = previous_pass.remove(path).flatten();
             self.0.insert(path.to_owned(), None);
             if entry.kind != EntryKind::File {
                 return receiver.apply(Change::Put(entry)).map(|()| true);
             }
             let change_time = ChangeTime::of(metadata);
-            let blocks = match known.filter(|known| known.inode == metadata.ino()) {
-                Some(known) if known.changed == Some(change_time) => {
-                    self.0.insert(path.to_owned(), Some(known));
+            let blocks = match previous.filter(|previous| previous.inode == metadata.ino()) {
+                Some(previous) if previous.change_time == Some(change_time) => {
+                    self.0.insert(path.to_owned(), Some(previous));
                     return Ok(true);
                 }
-                Some(known) => known.blocks,
+                Some(previous) => previous.blocks,
                 None => receiver.apply(Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
             };
             let is_trusted = pass == SyncPass::Live && change_time.is_settled();
-            let file = StaleFile { entry, inode: metadata.ino(), changed: is_trusted.then_some(change_time), blocks };
+            let file =
+                StaleFile { entry, inode: metadata.ino(), change_time: is_trusted.then_some(change_time), blocks };
             if file.entry.size >= LARGE_FILE_BYTES {
                 large.push(file);
             } else {
@@ -156,7 +157,7 @@ impl Sender {
             Ok(true)
         })?;
         // The walk removed every path that it sent or kept, so the remaining paths were deleted.
-        for deleted in before.into_keys() {
+        for deleted in previous_pass.into_keys() {
             receiver.apply(Change::Remove(deleted.into()))?;
         }
         Ok(large)
@@ -164,7 +165,7 @@ impl Sender {
 }
 
 /// Indexes the existing content of `target`. No timestamp is trusted, so the pass compares all content.
-fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<SentFile>>> {
+fn index_existing_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<SentFile>>> {
     let mut entries = BTreeMap::new();
     let mut files = Vec::new();
     walk(target, |path, metadata| {
@@ -186,7 +187,7 @@ fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<
             blocks.push((offset, XxHash3_128::oneshot(block)));
             Ok(())
         })?;
-        Ok((path, Some(SentFile { inode: source_inode, changed: None, blocks })))
+        Ok((path, Some(SentFile { inode: source_inode, change_time: None, blocks })))
     };
     entries.extend(in_parallel(files, |file| file.size, read)?);
     Ok(entries)
@@ -201,8 +202,8 @@ fn in_parallel<F: Send, R: Send>(
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS).min(files.len());
     // Start with the largest files, so that the threads finish at about the same time.
     files.sort_by_key(size);
-    let waiting = Mutex::new(files);
-    let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let pending = Mutex::new(files);
+    let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let work_on_all = || std::iter::from_fn(next).map(&work).collect::<io::Result<Vec<R>>>();
     std::thread::scope(|scope| {
         let mut results = Vec::new();
@@ -247,30 +248,30 @@ fn send_large_file(
 /// it.
 fn send_file(
     root: &Path,
-    StaleFile { entry, inode, changed, blocks: known }: StaleFile,
+    StaleFile { entry, inode, change_time, blocks: previous }: StaleFile,
     receiver: &mut impl Receiver,
 ) -> io::Result<(PathBuf, Option<SentFile>)> {
     let path = PathBuf::from(&entry.path);
     let Some(file) = if_present(open(&root.join(&path)))? else { return Ok((path, None)) };
-    if changed.is_some() {
+    if change_time.is_some() {
         // A write through mapped memory updates the file's timestamp only if its page was clean.
         file.sync_data()?;
     }
     let mut blocks = Vec::new();
     let size = read_blocks(&file, entry.size, |offset, block| {
         let hash = XxHash3_128::oneshot(block);
-        if known.binary_search(&(offset, hash)).is_err() {
+        if previous.binary_search(&(offset, hash)).is_err() {
             receiver.write(&entry.path, offset, block)?;
         }
         blocks.push((offset, hash));
         Ok(())
     })?;
-    for (offset, _) in known {
+    for (offset, _) in previous {
         let has_become_zeros = offset < size && blocks.binary_search_by_key(&offset, |(offset, _)| *offset).is_err();
         if has_become_zeros {
             receiver.write(&entry.path, offset, &vec![0; BLOCK_SIZE.min(size - offset) as usize])?;
         }
     }
     receiver.apply(Change::Complete(Entry { size, ..entry }))?;
-    Ok((path, Some(SentFile { inode, changed, blocks })))
+    Ok((path, Some(SentFile { inode, change_time, blocks })))
 }

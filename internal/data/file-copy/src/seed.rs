@@ -39,21 +39,21 @@ enum Content {
     Other,
 }
 
-/// Seeds a directory. If `before` is `None`, the directory is new, and anything in it is left over from an interrupted
+/// Seeds a directory. If `previous` is `None`, the directory is new, and anything in it is left over from an interrupted
 /// attempt.
-pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> io::Result<Seeded> {
-    let is_new = before.is_none();
+pub(crate) fn seed(root: &Path, archive: impl Read, previous: Option<Seeded>) -> io::Result<Seeded> {
+    let is_new = previous.is_none();
     if is_new {
         clear(root)?;
     }
     let mut directory = Directory::new(root);
-    let mut before = before.unwrap_or_default().shipped;
+    let mut previous = previous.unwrap_or_default().shipped;
     let mut after = Seeded::default();
     tarball::read(archive, |entry, content| {
         let path = entry.path.to_string_lossy().into_owned();
         let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
-        let old = before.remove(&path);
+        let old = previous.remove(&path);
         let new = shipped(entry, &bytes)?;
         let present = on_disk(&directory, &path)?;
         let has_changed_in_project = old.as_ref() != Some(&new);
@@ -70,7 +70,7 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
         Ok(())
     })?;
     // These paths were removed from the project. Reverse order visits children before their directory.
-    for (path, old) in before.into_iter().rev().filter(|(path, _)| !path.is_empty()) {
+    for (path, old) in previous.into_iter().rev().filter(|(path, _)| !path.is_empty()) {
         match on_disk(&directory, &path)? {
             Content::Absent => {}
             // This fails if the container created files in the directory, which is then kept.

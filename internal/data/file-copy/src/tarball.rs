@@ -58,7 +58,7 @@ impl<W: Write> Packer<W> {
 
     /// Writes the records that precede an entry. Returns the entry's header and the path to put in it.
     fn begin<'e>(&mut self, entry: &'e Entry) -> io::Result<(tar::Header, &'e Path)> {
-        let mut named: Vec<_> = entry
+        let mut pax_records: Vec<_> = entry
             .attributes
             .iter()
             .map(|(name, value)| match value.contains(&b'\n') {
@@ -67,8 +67,8 @@ impl<W: Write> Packer<W> {
             })
             .collect();
         let exact_time = entry.modified.filter(|(seconds, nanos)| *seconds <= 0 || *nanos != 0);
-        named.extend(exact_time.map(|time| (MTIME.to_owned(), format_time(time).into_bytes())));
-        self.0.append_pax_extensions(named.iter().map(|(name, value)| (name.as_str(), value.as_slice())))?;
+        pax_records.extend(exact_time.map(|time| (MTIME.to_owned(), format_time(time).into_bytes())));
+        self.0.append_pax_extensions(pax_records.iter().map(|(name, value)| (name.as_str(), value.as_slice())))?;
         let (kind, target) = match &entry.kind {
             EntryKind::File => (EntryType::Regular, None),
             EntryKind::Directory => (EntryType::Directory, None),
@@ -135,12 +135,12 @@ pub(crate) fn pack(root: &Path, output: impl Write) -> io::Result<()> {
 
 pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
-    read_entries(input, |entry, found| {
-        if found.header().entry_type().is_gnu_sparse() {
+    read_entries(input, |entry, tar_entry| {
+        if tar_entry.header().entry_type().is_gnu_sparse() {
             // The `tar` crate seeks over the holes.
-            directory.put_with(entry, |path| found.unpack(path).map(drop))
+            directory.put_with(entry, |path| tar_entry.unpack(path).map(drop))
         } else {
-            directory.put(entry, found)
+            directory.put(entry, tar_entry)
         }
     })?;
     directory.finish()
@@ -149,11 +149,11 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
 /// Visits each archive entry with its content. Rejects sparse entries, because a few bytes can expand to any amount of
 /// content.
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
-    read_entries(input, |entry, found| {
-        if found.header().entry_type().is_gnu_sparse() {
+    read_entries(input, |entry, tar_entry| {
+        if tar_entry.header().entry_type().is_gnu_sparse() {
             return Err(invalid("the archive must not contain sparse files"));
         }
-        visit(entry, found)
+        visit(entry, tar_entry)
     })
 }
 
@@ -164,11 +164,11 @@ fn read_entries<R: Read>(
     let mut archive = tar::Archive::new(input);
     archive.set_preserve_mtime(false);
     let mut is_empty = true;
-    for found in archive.entries()? {
+    for tar_entry in archive.entries()? {
         is_empty = false;
-        let mut found = found.map_err(|_| invalid("the input is not a tar archive, or is truncated"))?;
-        let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
-        describe(&path, &mut found).and_then(|entry| visit(&entry, &mut found)).map_err(at_path(path))?;
+        let mut tar_entry = tar_entry.map_err(|_| invalid("the input is not a tar archive, or is truncated"))?;
+        let path: PathBuf = tar_entry.path()?.components().filter(|part| *part != Component::CurDir).collect();
+        describe(&path, &mut tar_entry).and_then(|entry| visit(&entry, &mut tar_entry)).map_err(at_path(path))?;
     }
     // The `tar` crate accepts input that ends between two entries. It has not read the second end-of-archive block yet.
     let mut rest = archive.into_inner();
@@ -183,9 +183,9 @@ fn read_entries<R: Read>(
     Err(invalid("the input is not a tar archive, or is empty or damaged"))
 }
 
-fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<Entry> {
-    let target = found.link_name()?.unwrap_or_default().into_owned().into();
-    let kind = match found.header().entry_type() {
+fn describe(path: &Path, tar_entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Entry> {
+    let target = tar_entry.link_name()?.unwrap_or_default().into_owned().into();
+    let kind = match tar_entry.header().entry_type() {
         EntryType::Regular | EntryType::GNUSparse => EntryKind::File,
         EntryType::Directory => EntryKind::Directory,
         EntryType::Fifo => EntryKind::Fifo,
@@ -195,7 +195,7 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
     };
     let mut attributes = Vec::new();
     let mut exact_time = None;
-    for pax in found.pax_extensions()?.into_iter().flatten().flatten() {
+    for pax in tar_entry.pax_extensions()?.into_iter().flatten().flatten() {
         let Ok(key) = pax.key() else { continue };
         if let Some(name) = key.strip_prefix(HEX_ATTRIBUTE) {
             attributes.extend(hex::decode(pax.value_bytes()).ok().map(|value| (name.to_owned(), value)));
@@ -208,13 +208,13 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
             return Err(invalid("sparse files in the PAX format are not supported; use `tar --sparse --format=gnu`"));
         }
     }
-    let header = found.header();
+    let header = tar_entry.header();
     let id = |number: u64| u32::try_from(number).map_err(|_| invalid("the user or group ID is too large"));
     let modified = i64::try_from(header.mtime()?).ok().filter(|seconds| *seconds > 0).map(|seconds| (seconds, 0));
     Ok(Entry {
         path: path.into(),
         kind,
-        size: found.size(),
+        size: tar_entry.size(),
         mode: header.mode()? & 0o7777,
         uid: id(header.uid()?)?,
         gid: id(header.gid()?)?,

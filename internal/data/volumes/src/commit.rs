@@ -37,12 +37,13 @@ impl PlannedMove {
     }
 }
 
-pub(crate) async fn commit(store: &dyn Store, decision: &PlannedMove, identity: &str) -> Result<(), UserError> {
-    let transaction = |view: &View| decision.check(view).map(|()| Some(decision.planned.transaction(view, identity)));
+pub(crate) async fn commit(store: &dyn Store, planned_move: &PlannedMove, identity: &str) -> Result<(), UserError> {
+    let transaction =
+        |view: &View| planned_move.check(view).map(|()| Some(planned_move.planned.transaction(view, identity)));
     match update(store, Retry::default(), transaction).await {
         Ok(_) => Ok(()),
         Err(UpdateError::Propose(ProposeError::OutcomeUnknown)) => {
-            resolve_outcome(store, &decision.planned, identity).await
+            resolve_outcome(store, &planned_move.planned, identity).await
         }
         Err(error) => Err(error.into_user_error()),
     }

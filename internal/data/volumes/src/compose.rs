@@ -13,15 +13,15 @@ impl Volumes {
     /// volumes of other projects.
     pub async fn compose_volumes(
         &self,
-        wanted: &v1::ComposeVolumesRequest,
+        request: &v1::ComposeVolumesRequest,
     ) -> Result<v1::ComposeVolumesResponse, UserError> {
         // One match is enough to stop an apply, and each project costs several Docker API calls while the apply waits.
         const MAX_OTHER_PROJECTS: usize = 8;
         let mut volumes = Vec::new();
-        for project in &wanted.projects {
+        for project in &request.projects {
             volumes.extend(self.disk.compose_volumes(project).await?);
         }
-        for name in &wanted.names {
+        for name in &request.names {
             if volumes.iter().all(|volume| volume.name != *name)
                 && let Some(project) = self.disk.compose_project_of(name).await?
             {
@@ -33,16 +33,16 @@ impl Volumes {
         let mut projects = BTreeSet::new();
         let mut from_dir = Vec::new();
         let mut with_key = Vec::new();
-        for dir in &wanted.folders {
+        for dir in &request.folders {
             projects.extend(self.disk.compose_projects_from(dir).await?);
         }
-        for project in projects.iter().filter(|project| !wanted.projects.contains(project)).take(MAX_OTHER_PROJECTS) {
+        for project in projects.iter().filter(|project| !request.projects.contains(project)).take(MAX_OTHER_PROJECTS) {
             from_dir.extend(self.disk.compose_volumes(project).await?);
         }
-        for key in &wanted.keys {
+        for key in &request.keys {
             with_key.extend(self.disk.compose_volumes_with_key(key).await?);
         }
-        with_key.retain(|volume| !wanted.projects.contains(&volume.project));
+        with_key.retain(|volume| !request.projects.contains(&volume.project));
         Ok(v1::ComposeVolumesResponse { volumes, from_folder: from_dir, with_key, ..Default::default() })
     }
 }

@@ -106,8 +106,8 @@ pub(crate) enum TargetError {
     MovedMeanwhile { volume: String },
     #[error("another restore of {volume} is in progress; wait for it, and check its result before you overwrite it")]
     BeingRestored { volume: String },
-    #[error("cannot restore {name}: {ways_out}")]
-    UnknownPath { name: String, ways_out: String },
+    #[error("cannot restore {name}: {advice}")]
+    UnknownPath { name: String, advice: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]
     OnOtherNode { name: String, host: String },
     #[error(

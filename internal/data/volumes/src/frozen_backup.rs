@@ -60,8 +60,8 @@ pub(crate) async fn back_up(
         let settled = output.until_disconnected(copy_live).await?;
         // The freeze is short and is not canceled if the client disconnects, so that the node knows when the containers
         // resume.
-        let took = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
-        report(&format!("sending the copy after a freeze of {:.1} s", took.as_secs_f32()));
+        let duration = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
+        report(&format!("sending the copy after a freeze of {:.1} s", duration.as_secs_f32()));
         output.until_disconnected(send(&mut staging, output)).await
     };
     let result = result.await;

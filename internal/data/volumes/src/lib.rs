@@ -123,7 +123,7 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
-use jaco_scheduler::intent::forget_copy;
+use jaco_scheduler::intent::delete_copy_record;
 use jaco_state::{Retry, Store, UpdateError, View, update};
 use jaco_types::{DeploymentName, NodeId, UserError};
 use tokio_util::task::TaskTracker;
@@ -152,7 +152,7 @@ pub struct Volumes {
     /// known or the store has stopped.
     tasks: TaskTracker,
     /// The volumes that a restore has open or is waiting for.
-    restoring: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
+    restores_in_progress: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
 }
 
 /// A volume that is open for a restore.
@@ -167,7 +167,7 @@ pub struct RestoreTarget {
 impl Volumes {
     /// Creates the service.
     pub fn new(node: NodeId, store: Arc<dyn Store>, disk: Arc<dyn Disk>, peers: Arc<dyn Peers>) -> Self {
-        Volumes { node, store, disk, peers, tasks: TaskTracker::new(), restoring: Arc::default() }
+        Volumes { node, store, disk, peers, tasks: TaskTracker::new(), restores_in_progress: Arc::default() }
     }
 
     /// Returns the cluster's volumes on this node.
@@ -216,13 +216,13 @@ impl Volumes {
         deployment: Option<&DeploymentName>,
         report: &(dyn Fn(&str) + Sync),
     ) -> Result<RestoreTarget, UserError> {
-        let before = self.store.view();
-        let volume = restore_target::target(&before, name, self.node, deployment)?.volume;
+        let initial_view = self.store.view();
+        let volume = restore_target::target(&initial_view, name, self.node, deployment)?.volume;
         let claim = self.claim_for_restore(&volume)?;
         self.disk.wait_until_free(&volume, report).await?;
         let view = self.store.view();
         let is_valid = |view: &View| view.copy_on(&volume, self.node).is_some_and(|copy| !copy.is_superseded());
-        if is_valid(&before) && !is_valid(&view) {
+        if is_valid(&initial_view) && !is_valid(&view) {
             return Err(TargetError::MovedMeanwhile { volume }.into());
         }
         let target = restore_target::target(&view, name, self.node, deployment)?;
@@ -237,13 +237,13 @@ impl Volumes {
     }
 
     fn claim_for_restore(&self, volume: &str) -> Result<Arc<()>, TargetError> {
-        let mut restoring = self.restoring.lock().unwrap_or_else(PoisonError::into_inner);
-        restoring.retain(|_, claim| claim.strong_count() > 0);
-        if restoring.contains_key(volume) {
+        let mut restores_in_progress = self.restores_in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        restores_in_progress.retain(|_, claim| claim.strong_count() > 0);
+        if restores_in_progress.contains_key(volume) {
             return Err(TargetError::BeingRestored { volume: volume.to_owned() });
         }
         let claim = Arc::new(());
-        restoring.insert(volume.to_owned(), Arc::downgrade(&claim));
+        restores_in_progress.insert(volume.to_owned(), Arc::downgrade(&claim));
         Ok(claim)
     }
 
@@ -277,7 +277,8 @@ impl Volumes {
             Verb::Restore(restore) => output.until_disconnected(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
                 output.until_disconnected(self.disk.remove(name)).await?;
-                let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
+                let forget =
+                    |view: &View| Ok::<_, UserError>(delete_copy_record(view, name, self.node, &command.identity));
                 update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
             }
             Verb::CopyFromCompose(source) => {
@@ -289,7 +290,7 @@ impl Volumes {
                 output.progress("committing the move", 0);
                 // `copied` owns the lock, which must be held until the commit's outcome is known, so this continues
                 // without the client.
-                let committed = commit::commit(&*self.store, &copied.decision, &command.identity).await;
+                let committed = commit::commit(&*self.store, &copied.planned_move, &command.identity).await;
                 copied.end().await;
                 committed
             }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::forget_copy;
+use jaco_scheduler::intent::delete_copy_record;
 use jaco_scheduler::previews::{record_cleared, record_empty};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
@@ -90,7 +90,7 @@ impl Volumes {
                 Err(error) => return Err(error),
             }
         }
-        self.write(|view| forget_copy(view, volume, self.node, Actor::System.as_str())).await
+        self.write(|view| delete_copy_record(view, volume, self.node, Actor::System.as_str())).await
     }
 
     async fn write(&self, plan: impl Fn(&View) -> Option<Transaction>) -> Result<(), UserError> {

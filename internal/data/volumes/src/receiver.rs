@@ -39,8 +39,8 @@ pub(crate) async fn receive(
     };
     // The sender may have planned its move just before another move committed. The state file does not distinguish a
     // move's destination from its source.
-    let is_data_of_replicas = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty();
-    if view.copy_on(&engine_name, volumes.node).is_some_and(is_data_of_replicas) {
+    let has_replica_data = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty();
+    if view.copy_on(&engine_name, volumes.node).is_some_and(has_replica_data) {
         return Err(ReceiveError::HasValidCopy { volume: engine_name }.into());
     }
     drop(view);

@@ -25,38 +25,38 @@ pub(crate) struct Target<'v> {
 /// Rejects a restore that would replace data that the operator did not specify.
 pub(crate) fn target<'v>(
     view: &'v View,
-    named: &str,
+    requested: &str,
     node: NodeId,
     deployment: Option<&DeploymentName>,
 ) -> Result<Target<'v>, TargetError> {
-    let volume = renamed_copy_on(view, named, node).map_or_else(|| named.to_owned(), |copy| copy.volume);
+    let volume = renamed_copy_on(view, requested, node).map_or_else(|| requested.to_owned(), |copy| copy.volume);
     if let Some(copy) = view.copy_on(&volume, node)
         && let Some(writes) = copy.divergence()
     {
         return Err(TargetError::Diverged { name: copy.name(), host: node_name(view, node), writes });
     }
-    let has_other_name_here = volume != named;
-    if has_other_name_here
+    let is_renamed = volume != requested;
+    if is_renamed
         && let Some(copy) = view.copy_on(&volume, node)
         && (copy.is_written || !copy.writers.is_empty())
     {
         return Err(TargetError::RenamedVolumeHasData { name: copy.name() });
     }
-    if let Some(copy) = view.anonymous_copy(named)
+    if let Some(copy) = view.anonymous_copy(requested)
         && copy.has_unknown_path()
     {
-        return Err(TargetError::UnknownPath { name: copy.name(), ways_out: copy.recovery_options() });
+        return Err(TargetError::UnknownPath { name: copy.name(), advice: copy.recovery_options() });
     }
-    if let Some(spec) = owning_spec(view, named, node, deployment)?.or_else(|| VolumeMove::owner(view, named)) {
-        return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
+    if let Some(spec) = owning_spec(view, requested, node, deployment)?.or_else(|| VolumeMove::owner(view, requested)) {
+        return Ok(Target { spec: Some(with_expanded_name(view, spec, requested, &volume)), volume });
     }
     // The client treats the volume as new if the node that has it did not respond to the list request.
-    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_superseded() && is_up(view, copy.node);
-    let is_new_here = view.copy_on(named, node).is_none();
-    if is_new_here && let Some(copy) = view.copies_of(named).find(is_unseen) {
+    let is_valid_elsewhere = |copy: &&VolumeCopy| copy.is_written && !copy.is_superseded() && is_up(view, copy.node);
+    let is_new_here = view.copy_on(requested, node).is_none();
+    if is_new_here && let Some(copy) = view.copies_of(requested).find(is_valid_elsewhere) {
         return Err(TargetError::OnOtherNode { name: copy.name(), host: node_name(view, copy.node) });
     }
-    let spec = deployment.and_then(|deployment| before_first_apply(view, named, deployment));
+    let spec = deployment.and_then(|deployment| before_first_apply(view, requested, deployment));
     Ok(Target { volume, spec: spec.map(Cow::Owned) })
 }
 
@@ -71,16 +71,19 @@ fn owning_spec<'v>(
     view: &'v View,
     volume: &str,
     node: NodeId,
-    named: Option<&DeploymentName>,
+    requested: Option<&DeploymentName>,
 ) -> Result<Option<&'v DeploymentSpec>, TargetError> {
     if view.anonymous_copy(volume).is_some() {
         return Ok(None);
     }
-    let spec_with_it = |deployment: &DeploymentName| {
+    let spec_declaring_volume = |deployment: &DeploymentName| {
         let spec = view.active_spec(deployment)?;
-        spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume)).then_some(spec)
+        spec.volumes
+            .iter()
+            .any(|(key, volume_spec)| !volume_spec.external && spec.is_volume_of(key, volume))
+            .then_some(spec)
     };
-    if let Some(spec) = named.and_then(spec_with_it) {
+    if let Some(spec) = requested.and_then(spec_declaring_volume) {
         return Ok(Some(spec));
     }
     let mut records = Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.is_superseded()));
@@ -90,7 +93,7 @@ fn owning_spec<'v>(
         records.retain(|copy| !is_up(view, copy.node));
     }
     let creators = BTreeSet::from_iter(records.iter().map(|copy| &copy.deployment));
-    let specs = Vec::from_iter(creators.into_iter().filter_map(spec_with_it));
+    let specs = Vec::from_iter(creators.into_iter().filter_map(spec_declaring_volume));
     if let [first, second, ..] = specs[..] {
         let volume = volume.to_owned();
         return Err(TargetError::AmbiguousOwner { volume, first: first.name.clone(), second: second.name.clone() });
@@ -100,14 +103,20 @@ fn owning_spec<'v>(
 
 /// Expands a volume name that contains placeholders to `local_name`, its name on this node. Such a pattern stands for
 /// many volumes, so only one that has a record is expanded and created.
-fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here: &str) -> Cow<'v, DeploymentSpec> {
-    let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, named);
-    let mut filled = Cow::Borrowed(spec);
-    let has_record = view.copies_of(named).next().is_some();
+fn with_expanded_name<'v>(
+    view: &View,
+    spec: &'v DeploymentSpec,
+    requested: &str,
+    local_name: &str,
+) -> Cow<'v, DeploymentSpec> {
+    let is_pattern =
+        |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, requested);
+    let mut expanded = Cow::Borrowed(spec);
+    let has_record = view.copies_of(requested).next().is_some();
     if has_record && let Some(key) = spec.volumes.keys().find(is_pattern) {
-        filled.to_mut().volumes.entry(key.clone()).or_default().literal_name = Some(here.to_owned());
+        expanded.to_mut().volumes.entry(key.clone()).or_default().literal_name = Some(local_name.to_owned());
     }
-    filled
+    expanded
 }
 
 fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) -> Option<DeploymentSpec> {
@@ -188,9 +197,9 @@ mod tests {
             spec.volumes.insert(VolumeName::new("data").unwrap(), per_replica);
             cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
         }
-        let created_for = |named: Option<&str>| {
+        let created_for = |requested: Option<&str>| {
             let view = cluster.store.view();
-            let spec = target(&view, "db-0", NodeId(1), named.map(deployment_name).as_ref()).unwrap().spec.unwrap();
+            let spec = target(&view, "db-0", NodeId(1), requested.map(deployment_name).as_ref()).unwrap().spec.unwrap();
             spec.name.to_string()
         };
         for recorded in ["blog", "shop"] {

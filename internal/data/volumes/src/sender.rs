@@ -28,13 +28,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A move whose data is on the destination node. Until this is dropped, no container runs on the source volumes and no
 /// other command can open them.
-pub(crate) struct Copied {
-    pub(crate) decision: PlannedMove,
+pub(crate) struct CopiedMove {
+    pub(crate) planned_move: PlannedMove,
     lock: VolumeLock,
     transfers: Vec<Transfer>,
 }
 
-impl Copied {
+impl CopiedMove {
     /// Releases the lock and ends the calls. Waits for the destination node, so that the operator's next command finds
     /// the volumes free there.
     pub(crate) async fn end(self) {
@@ -65,27 +65,27 @@ pub(crate) async fn copy(
     name: &str,
     to: &Hostname,
     output: &Output<v1::VolumeEvent>,
-) -> Result<Copied, UserError> {
-    let decision = PlannedMove::new(&volumes.store.view(), name, volumes.node, to)?;
-    let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
+) -> Result<CopiedMove, UserError> {
+    let planned_move = PlannedMove::new(&volumes.store.view(), name, volumes.node, to)?;
+    let names = Vec::from_iter(planned_move.planned.volumes.iter().cloned());
     for volume in &names {
-        volumes.check_belongs_to(volume, &decision.planned.deployment).await?;
+        volumes.check_belongs_to(volume, &planned_move.planned.deployment).await?;
     }
-    let shown = |name: &String| {
+    let display_name = |name: &String| {
         volumes
             .store
             .view()
             .anonymous_copy(name)
-            .map_or_else(|| jaco_types::given_volume_name(name).to_owned(), |copy| copy.name())
+            .map_or_else(|| jaco_types::declared_volume_name(name).to_owned(), |copy| copy.name())
     };
-    output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(shown)).join(", ")), 0);
-    let mut transfers = begin(volumes, &names, &decision.to).await?;
+    output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(display_name)).join(", ")), 0);
+    let mut transfers = begin(volumes, &names, &planned_move.to).await?;
     let mut passes = LivePasses::default();
     while passes.need_another() {
         passes.record(send_pass(&mut transfers, SyncPass::Live, output).await?);
     }
     // Check the plan first, to avoid stopping the services needlessly.
-    decision.check(&volumes.store.view())?;
+    planned_move.check(&volumes.store.view())?;
     let lock = volumes.lock(&names, output).await?;
     send_pass(&mut transfers, SyncPass::Last, output).await?;
     for Transfer { volume, receiver } in &mut transfers {
@@ -93,7 +93,7 @@ pub(crate) async fn copy(
         let chunks: Vec<_> = state_file.chunks(STATE_FILE_CHUNK_SIZE).map(|chunk| Ok(chunk.to_vec().into())).collect();
         receiver.send(stream::iter(chunks).boxed(), Message::LedgerEnd(v1::DataEnd {}), Step::LedgerOnDisk).await?;
     }
-    Ok(Copied { decision, lock, transfers })
+    Ok(CopiedMove { planned_move, lock, transfers })
 }
 
 /// Opens the volumes on both nodes. The destination checks its disk space for all of them before any data is sent.
@@ -145,7 +145,7 @@ async fn send_pass(
     } else {
         "copying while services are running"
     };
-    let began = Instant::now();
+    let started = Instant::now();
     let mut bytes = 0;
     for Transfer { volume, receiver } in transfers {
         let changes = volume.changes().await?.inspect_ok(|chunk| {
@@ -154,7 +154,7 @@ async fn send_pass(
         });
         receiver.send(changes.boxed(), Message::RoundEnd(RoundEnd { is_last }), Step::RoundOnDisk).await?;
     }
-    Ok(began.elapsed())
+    Ok(started.elapsed())
 }
 
 impl Receiver {

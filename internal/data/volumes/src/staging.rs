@@ -58,13 +58,13 @@ impl Staging {
             report("creating a staging copy while services are running");
             let mut passes = LivePasses::default();
             while passes.need_another() {
-                let began = Instant::now();
+                let started = Instant::now();
                 self.refresh(SyncPass::Live).await?;
-                passes.record(began.elapsed());
+                passes.record(started.elapsed());
             }
-            let began = Instant::now();
+            let started = Instant::now();
             let settled = disk.settle(&self.names, report).await?;
-            if began.elapsed() < SHORT_PASS_DURATION || catch_ups == MAX_CATCH_UPS {
+            if started.elapsed() < SHORT_PASS_DURATION || catch_ups == MAX_CATCH_UPS {
                 return Ok(settled);
             }
             catch_ups += 1;
@@ -80,16 +80,16 @@ impl Staging {
         report: Report<'_>,
     ) -> Result<Duration, UserError> {
         report("copying the last changes while services are frozen");
-        let mut took = Duration::ZERO;
+        let mut duration = Duration::ZERO;
         let work = async {
-            let began = Instant::now();
+            let started = Instant::now();
             self.refresh(SyncPass::Last).await?;
             afterwards.await?;
-            took = began.elapsed();
+            duration = started.elapsed();
             Ok(())
         };
         settled.freeze_for(limit, Box::pin(work)).await?;
-        Ok(took)
+        Ok(duration)
     }
 
     /// Returns the copies, in the same order as the volume names.

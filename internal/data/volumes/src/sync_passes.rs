@@ -11,8 +11,8 @@ pub(crate) const SHORT_PASS_DURATION: Duration = Duration::from_millis(500);
 pub(crate) struct LivePasses(Vec<Duration>);
 
 impl LivePasses {
-    pub(crate) fn record(&mut self, took: Duration) {
-        self.0.push(took);
+    pub(crate) fn record(&mut self, duration: Duration) {
+        self.0.push(duration);
     }
 
     /// Whether to run another pass. Stops when a pass is short or not much shorter than the previous one, and after at
@@ -21,7 +21,7 @@ impl LivePasses {
         match self.0[..] {
             [] => true,
             [only] => only >= SHORT_PASS_DURATION,
-            [.., before, last] => self.0.len() < MAX_PASSES && last >= SHORT_PASS_DURATION && last <= before / 2,
+            [.., previous, last] => self.0.len() < MAX_PASSES && last >= SHORT_PASS_DURATION && last <= previous / 2,
         }
     }
 }

@@ -62,14 +62,14 @@ pub(crate) fn source_policy(denied: &BTreeSet<String>) -> String {
 ///
 /// Docker supports one set of credentials per host. This uses the credentials for the entire host, or else the only
 /// ones for that host.
-pub(crate) fn configuration(dir: &Path, logins: &[Login]) -> String {
+pub(crate) fn configuration(dir: &Path, credentials: &[Login]) -> String {
     let mut by_host: BTreeMap<&str, Vec<&Login>> = BTreeMap::new();
-    for login in logins {
-        by_host.entry(login.registry.split('/').next().unwrap_or_default()).or_default().push(login);
+    for credential in credentials {
+        by_host.entry(credential.registry.split('/').next().unwrap_or_default()).or_default().push(credential);
     }
-    let entry = |(host, logins): (&str, Vec<&Login>)| {
-        let login = logins.iter().find(|login| logins.len() == 1 || login.registry == host)?;
-        let auth = SecretText::encode(format!("{}:{}", login.username, login.password.reveal()).as_bytes());
+    let entry = |(host, credentials): (&str, Vec<&Login>)| {
+        let credential = credentials.iter().find(|credential| credentials.len() == 1 || credential.registry == host)?;
+        let auth = SecretText::encode(format!("{}:{}", credential.username, credential.password.reveal()).as_bytes());
         let key = if host == "docker.io" { "https://index.docker.io/v1/" } else { host };
         Some((key.to_owned(), json!({ "auth": auth.reveal() })))
     };
@@ -127,12 +127,12 @@ mod tests {
 
     #[test]
     fn host_uses_its_host_wide_credentials_or_its_only_ones() {
-        let logins = ["docker.io/team", "a.test/x", "a.test", "b.test/x", "b.test/y"].map(|registry| Login {
+        let credentials = ["docker.io/team", "a.test/x", "a.test", "b.test/x", "b.test/y"].map(|registry| Login {
             registry: registry.into(),
             username: registry.into(),
             password: "~?".to_owned().into(),
         });
-        let written: serde_json::Value = serde_json::from_str(&configuration(Path::new("/bin"), &logins)).unwrap();
+        let written: serde_json::Value = serde_json::from_str(&configuration(Path::new("/bin"), &credentials)).unwrap();
         let auth = |text: &str| json!({ "auth": SecretText::encode(text.as_bytes()).reveal() });
         let expected = json!({ "https://index.docker.io/v1/": auth("docker.io/team:~?"), "a.test": auth("a.test:~?") });
         assert_eq!(written["auths"], expected);

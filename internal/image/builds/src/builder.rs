@@ -23,7 +23,7 @@ use crate::error::{BuildError, CannotBuild, CleanupError};
 use crate::job::{Events, Job, RequiredFeatures, report};
 use crate::listing::Usage;
 use crate::reserve::{Memory, shortage};
-use crate::run::Run;
+use crate::run::BuildRun;
 use crate::transfer::{BuildSlot, Messages, Transfer};
 use crate::tree;
 
@@ -43,7 +43,7 @@ pub struct Options {
     /// A dedicated directory on disk.
     pub directory: PathBuf,
     /// A dedicated in-memory directory for secrets.
-    pub private: PathBuf,
+    pub private_dir: PathBuf,
     /// The Docker daemon's socket.
     pub docker_socket: PathBuf,
     /// The directories to search for `docker`, in the format of `PATH`.
@@ -60,11 +60,11 @@ pub struct Options {
 
 impl Options {
     /// Creates a node's options with the default limits.
-    pub fn new(hostname: Hostname, directory: PathBuf, private: PathBuf, docker_socket: PathBuf) -> Self {
+    pub fn new(hostname: Hostname, directory: PathBuf, private_dir: PathBuf, docker_socket: PathBuf) -> Self {
         Options {
             hostname,
             directory,
-            private,
+            private_dir,
             docker_socket,
             search_path: std::env::var_os("PATH").unwrap_or_default(),
             memory: || None,
@@ -76,7 +76,7 @@ impl Options {
 }
 
 /// A build result, kept until an apply of its deployment claims it with the ticket.
-struct KeptResult {
+struct StoredResult {
     deployment: DeploymentName,
     ticket: String,
     image: v1::BuiltImageResponse,
@@ -93,19 +93,19 @@ pub struct Builder {
     queue: Semaphore,
     slot: Arc<Semaphore>,
     /// Oldest first.
-    results: Mutex<VecDeque<KeptResult>>,
+    results: Mutex<VecDeque<StoredResult>>,
 }
 
 impl Builder {
     /// Creates the builder, and removes any secrets that a crash left behind.
     pub fn new(options: Options) -> Self {
         // The directory usually does not exist.
-        drop(std::fs::remove_dir_all(&options.private));
+        drop(std::fs::remove_dir_all(&options.private_dir));
         Builder {
             paths: DockerPaths {
                 search_path: options.search_path.clone(),
                 socket: options.docker_socket.clone(),
-                private: options.private.clone(),
+                private_dir: options.private_dir.clone(),
             },
             cache: Cache::new(options.directory.join("contexts"), options.quota_bytes),
             engine_cache: EngineCache::new(options.docker_socket.clone(), options.directory.join("times.json")),
@@ -118,13 +118,13 @@ impl Builder {
     }
 
     /// Reports whether this node can build, and how suitable it is for a deployment.
-    pub async fn status(&self, deployment: &DeploymentName, needs: RequiredFeatures) -> v1::BuilderStatusResponse {
+    pub async fn status(&self, deployment: &DeploymentName, features: RequiredFeatures) -> v1::BuilderStatusResponse {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let problem = match tokio::time::timeout(STATUS_TIMEOUT, self.docker(needs)).await {
+        let problem = match tokio::time::timeout(STATUS_TIMEOUT, self.docker(features)).await {
             Ok(Ok(_)) => String::new(),
-            Ok(Err(unable)) => unable.to_string(),
+            Ok(Err(error)) => error.to_string(),
             Err(_) => CannotBuild::CliTimeout(STATUS_TIMEOUT).to_string(),
         };
         v1::BuilderStatusResponse {
@@ -161,9 +161,9 @@ impl Builder {
         let tag = self.new_tag(&docker).await.map_err(BuildError::from)?;
         let transfer =
             Transfer { messages, events, idle_timeout: self.options.client_idle_timeout, used: Usage::default() };
-        let began_at = now_ms();
+        let started_at = now_ms();
         let limit = self.options.build_timeout.as_millis().try_into().unwrap_or(i64::MAX);
-        self.engine_cache.record_build(began_at..=began_at.saturating_add(limit)).await;
+        self.engine_cache.record_build(started_at..=started_at.saturating_add(limit)).await;
         let built = tokio::select! {
             biased;
             () = events.closed() => Err(BuildError::ClientDisconnected),
@@ -171,7 +171,7 @@ impl Builder {
             () = tokio::time::sleep(self.options.build_timeout) => Err(BuildError::TimedOut(self.options.build_timeout)),
             built = self.run(&slot, &docker, (&job, &tag), transfer) => built,
         };
-        self.engine_cache.record_build(began_at..=now_ms()).await;
+        self.engine_cache.record_build(started_at..=now_ms()).await;
         if built.is_err() {
             *self.found() = None;
         }
@@ -196,7 +196,7 @@ impl Builder {
     }
 
     /// Returns the Docker CLI to use for a build.
-    async fn docker(&self, needs: RequiredFeatures) -> Result<Docker, CannotBuild> {
+    async fn docker(&self, features: RequiredFeatures) -> Result<Docker, CannotBuild> {
         // Query the Docker daemon every time, because it may have been replaced with a version that ignores the source
         // policy.
         let engine = match self.engine_cache.api_version().await {
@@ -204,8 +204,8 @@ impl Builder {
             response => response.ok(),
         };
         // If the daemon is unavailable, a new lookup reports what is missing.
-        let known = self.found().clone().filter(|found| engine.is_some() && found.is_current());
-        let found = match known {
+        let cached = self.found().clone().filter(|found| engine.is_some() && found.is_current());
+        let found = match cached {
             Some(found) => found,
             None => {
                 let found = Docker::find(&self.paths).await;
@@ -213,13 +213,13 @@ impl Builder {
                 found?
             }
         };
-        found.check(needs, engine)?;
+        found.check(features, engine)?;
         Docker::new(found, &self.paths)
     }
 
     async fn shortage(&self) -> BuildError {
-        let own = &self.options.directory;
-        shortage(self.options.memory, [own, self.engine_cache.root().await.unwrap_or(own)]).await
+        let build_dir = &self.options.directory;
+        shortage(self.options.memory, [build_dir, self.engine_cache.root().await.unwrap_or(build_dir)]).await
     }
 
     fn found(&self) -> MutexGuard<'_, Option<DockerCli>> {
@@ -249,7 +249,7 @@ impl Builder {
         let namespace = &self.namespace(&job.deployment)?;
         docker.write_secrets(job, namespace)?;
         report(transfer.events, Event::Ready(self.options.hostname.to_string())).await?;
-        Run { slot, docker, job, tag, namespace, cache: &self.cache, root: self.tree_root() }.build(transfer).await
+        BuildRun { slot, docker, job, tag, namespace, cache: &self.cache, root: self.tree_root() }.build(transfer).await
     }
 
     fn tree_root(&self) -> PathBuf {
@@ -302,11 +302,11 @@ impl Builder {
             digest: image.digest,
             architectures: image.architectures.into_iter().collect(),
         };
-        results.push_back(KeptResult { deployment, ticket: ticket.clone(), image });
+        results.push_back(StoredResult { deployment, ticket: ticket.clone(), image });
         ticket
     }
 
-    fn results(&self) -> MutexGuard<'_, VecDeque<KeptResult>> {
+    fn results(&self) -> MutexGuard<'_, VecDeque<StoredResult>> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Cache {
     quota_bytes: u64,
     /// The directories whose files this process has verified or written. Files are not synced, so a power failure may
     /// have damaged any others.
-    checked: Arc<Mutex<HashSet<PathBuf>>>,
+    verified: Arc<Mutex<HashSet<PathBuf>>>,
 }
 
 struct ContextDir {
@@ -42,7 +42,7 @@ struct ContextDir {
 }
 
 /// A file that is not in the cache.
-pub(crate) struct Wanted {
+pub(crate) struct MissingFile {
     /// The file's index in the listing.
     pub(crate) index: u32,
     pub(crate) bytes: u64,
@@ -56,13 +56,13 @@ pub(crate) fn file_name(digest: &[u8; 32]) -> String {
 
 impl Cache {
     pub(crate) fn new(root: PathBuf, quota_bytes: u64) -> Self {
-        Cache { root, quota_bytes, checked: Arc::default() }
+        Cache { root, quota_bytes, verified: Arc::default() }
     }
 
     /// Returns when any of the deployment's contexts was last used.
     pub(crate) fn last_use(&self, deployment: &DeploymentName) -> Option<SystemTime> {
-        let is_own = |dir: &ContextDir| dir.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
-        self.dirs().into_iter().filter(is_own).map(|dir| dir.used_at).max()
+        let is_of_deployment = |dir: &ContextDir| dir.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
+        self.dirs().into_iter().filter(is_of_deployment).map(|dir| dir.used_at).max()
     }
 
     /// Frees up space for a context, and returns its directory and the missing files. `context` is only a cache key.
@@ -71,24 +71,24 @@ impl Cache {
         deployment: &DeploymentName,
         context: &str,
         entries: &[ContextEntry],
-    ) -> io::Result<(PathBuf, Vec<Wanted>)> {
+    ) -> io::Result<(PathBuf, Vec<MissingFile>)> {
         let dir = self.root.join(format!("{deployment}.{:.16}", hex::encode(Sha256::digest(context))));
         fs::create_dir_all(&dir)?;
-        let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        if !checked().contains(&dir) {
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if !verified().contains(&dir) {
             remove_damaged(&dir)?;
-            checked().insert(dir.clone());
+            verified().insert(dir.clone());
         }
         let mut names = HashSet::new();
-        let mut wanted = Vec::new();
+        let mut missing = Vec::new();
         let mut total = 0;
         for (index, entry) in (0..).zip(entries) {
             let ContextContent::File { bytes, digest } = entry.content else { continue };
             if bytes > 0 && names.insert(digest) {
                 total += bytes.next_multiple_of(BLOCK_BYTES);
-                let is_here = dir.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
-                if !is_here {
-                    wanted.push(Wanted { index, bytes, digest });
+                let is_cached = dir.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
+                if !is_cached {
+                    missing.push(MissingFile { index, bytes, digest });
                 }
             }
         }
@@ -96,18 +96,18 @@ impl Cache {
         let total = total.max(self.quota_bytes / MAX_DIRS);
         self.evict(&dir, total)?;
         fs::write(dir.join(SIZE), total.to_string())?;
-        Ok((dir, wanted))
+        Ok((dir, missing))
     }
 
-    fn evict(&self, own: &Path, mut total: u64) -> io::Result<()> {
-        let mut others = self.dirs();
-        others.retain(|dir| dir.path != own);
-        others.sort_by_key(|dir| std::cmp::Reverse(dir.used_at));
-        for dir in others {
+    fn evict(&self, current_dir: &Path, mut total: u64) -> io::Result<()> {
+        let mut other_dirs = self.dirs();
+        other_dirs.retain(|dir| dir.path != current_dir);
+        other_dirs.sort_by_key(|dir| std::cmp::Reverse(dir.used_at));
+        for dir in other_dirs {
             total = total.saturating_add(dir.bytes);
             if total > self.quota_bytes {
                 fs::remove_dir_all(&dir.path)?;
-                self.checked.lock().unwrap_or_else(PoisonError::into_inner).remove(&dir.path);
+                self.verified.lock().unwrap_or_else(PoisonError::into_inner).remove(&dir.path);
             }
         }
         Ok(())
@@ -117,9 +117,9 @@ impl Cache {
     fn dirs(&self) -> Vec<ContextDir> {
         let read = |path: PathBuf| {
             let size = path.join(SIZE);
-            let facts =
+            let size_and_time =
                 || Some((fs::read_to_string(&size).ok()?.parse().ok()?, size.metadata().ok()?.modified().ok()?));
-            let (bytes, used_at) = facts().unwrap_or((u64::MAX, SystemTime::UNIX_EPOCH));
+            let (bytes, used_at) = size_and_time().unwrap_or((u64::MAX, SystemTime::UNIX_EPOCH));
             ContextDir { path, bytes, used_at }
         };
         fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| read(entry.path())).collect()
@@ -154,37 +154,37 @@ fn remove_damaged(dir: &Path) -> io::Result<()> {
 /// Splits a byte stream into the requested files. A file is renamed into place only once its digest is verified.
 pub(crate) struct Receiver {
     dir: PathBuf,
-    wanted: VecDeque<Wanted>,
-    /// The partly written file. Its `Wanted::bytes` is the number of bytes remaining.
+    missing: VecDeque<MissingFile>,
+    /// The partly written file. Its `MissingFile::bytes` is the number of bytes remaining.
     partial: Option<Hashing<File>>,
 }
 
 impl Receiver {
-    pub(crate) fn new(dir: PathBuf, wanted: Vec<Wanted>) -> Self {
-        Receiver { dir, wanted: wanted.into(), partial: None }
+    pub(crate) fn new(dir: PathBuf, missing: Vec<MissingFile>) -> Self {
+        Receiver { dir, missing: missing.into(), partial: None }
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.wanted.is_empty()
+        self.missing.is_empty()
     }
 
     pub(crate) fn write(&mut self, mut data: &[u8]) -> io::Result<()> {
-        let mismatch = || io::Error::other(ContextError::NotAsListed);
+        let mismatch = || io::Error::other(ContextError::DigestMismatch);
         while !data.is_empty() {
-            let wanted = self.wanted.front_mut().ok_or_else(mismatch)?;
+            let missing = self.missing.front_mut().ok_or_else(mismatch)?;
             let mut file = match self.partial.take() {
-                Some(begun) => begun,
+                Some(file_in_progress) => file_in_progress,
                 None => Hashing::new(File::create(self.dir.join(PARTIAL))?),
             };
-            let (chunk, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
+            let (chunk, rest) = data.split_at(data.len().min(usize::try_from(missing.bytes).unwrap_or(usize::MAX)));
             file.write_all(chunk)?;
             data = rest;
-            wanted.bytes -= chunk.len() as u64;
-            if wanted.bytes > 0 {
+            missing.bytes -= chunk.len() as u64;
+            if missing.bytes > 0 {
                 self.partial = Some(file);
-            } else if file.digest() == wanted.digest {
-                fs::rename(self.dir.join(PARTIAL), self.dir.join(file_name(&wanted.digest)))?;
-                self.wanted.pop_front();
+            } else if file.digest() == missing.digest {
+                fs::rename(self.dir.join(PARTIAL), self.dir.join(file_name(&missing.digest)))?;
+                self.missing.pop_front();
             } else {
                 return Err(mismatch());
             }

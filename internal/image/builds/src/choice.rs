@@ -93,7 +93,7 @@ pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'
         return Ok(node);
     }
     let reason = |Candidate { node, status, .. }: &Candidate<'_>| {
-        format!("{}: {}", node.hostname, status.as_ref().map_or_else(|why| why, |status| &status.problem))
+        format!("{}: {}", node.hostname, status.as_ref().map_or_else(|error| error, |status| &status.problem))
     };
     if candidates.is_empty() {
         return Err(BuildError::NoNodeOfArchitecture(architecture.to_owned()).into());

@@ -44,7 +44,7 @@ pub(crate) struct DockerPaths {
     pub(crate) search_path: OsString,
     pub(crate) socket: PathBuf,
     /// An in-memory directory.
-    pub(crate) private: PathBuf,
+    pub(crate) private_dir: PathBuf,
 }
 
 /// The result of a Docker CLI lookup.
@@ -62,12 +62,12 @@ impl DockerCli {
     }
 
     /// Fails if the CLI or the daemon's API version is too old for a build.
-    pub(crate) fn check(&self, needs: RequiredFeatures, engine: Option<ApiVersion>) -> Result<(), CannotBuild> {
-        let has = |(program, api)| self.major_version >= Some(program) && engine >= Some(api);
-        if needs.source_policy && !has(MIN_VERSION_FOR_POLICY) {
+    pub(crate) fn check(&self, features: RequiredFeatures, engine: Option<ApiVersion>) -> Result<(), CannotBuild> {
+        let supports = |(cli_version, api)| self.major_version >= Some(cli_version) && engine >= Some(api);
+        if features.source_policy && !supports(MIN_VERSION_FOR_POLICY) {
             return Err(CannotBuild::NoSourcePolicy);
         }
-        if needs.named_contexts && !has(MIN_VERSION_FOR_NAMED_CONTEXTS) {
+        if features.named_contexts && !supports(MIN_VERSION_FOR_NAMED_CONTEXTS) {
             return Err(CannotBuild::NoNamedContexts);
         }
         Ok(())
@@ -103,8 +103,8 @@ impl Docker {
             let Some(file) = FileIdentity::of_binary_in(&dir) else { continue };
             let docker = Docker::in_dir(dir.clone(), paths)?;
             let major_version = docker.major_version().await;
-            let has_own_buildkit = major_version.is_some_and(|major| major < MIN_VERSION_NEEDING_BUILDX);
-            if has_own_buildkit || docker.query(&["buildx", "version"]).await.is_some() {
+            let has_builtin_buildkit = major_version.is_some_and(|major| major < MIN_VERSION_NEEDING_BUILDX);
+            if has_builtin_buildkit || docker.query(&["buildx", "version"]).await.is_some() {
                 let root = docker.query(&["info", "--format={{.DockerRootDir}}"]).await;
                 root.filter(|root| !root.is_empty()).ok_or(CannotBuild::DaemonUnresponsive)?;
                 return Ok(DockerCli { dir, major_version, file });
@@ -120,9 +120,9 @@ impl Docker {
     }
 
     fn in_dir(dir: PathBuf, paths: &DockerPaths) -> io::Result<Docker> {
-        std::fs::create_dir_all(&paths.private)?;
-        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let home = tempfile::Builder::new().permissions(private).tempdir_in(&paths.private)?;
+        std::fs::create_dir_all(&paths.private_dir)?;
+        let private_dir = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let home = tempfile::Builder::new().permissions(private_dir).tempdir_in(&paths.private_dir)?;
         std::fs::write(home.path().join("config.json"), configuration(&dir, &[]))?;
         Ok(Docker { dir, home, paths: paths.clone() })
     }
@@ -168,16 +168,16 @@ impl Docker {
     pub(crate) async fn build(&self, arguments: &[String], input: Stdio, events: &Events) -> Result<(), BuildError> {
         let (mut process, output) = self.start(arguments, input)?;
         let mut output = BufReader::new(output);
-        let mut last = VecDeque::new();
+        let mut tail = VecDeque::new();
         loop {
             let mut line = Vec::new();
             if (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? == 0 {
                 break;
             }
             let line = String::from_utf8_lossy(&line).trim_end().to_owned();
-            last.push_back(line.clone());
-            while last.len() > MAX_TAIL_LINES || last.iter().map(String::len).sum::<usize>() > MAX_TAIL_BYTES {
-                last.pop_front();
+            tail.push_back(line.clone());
+            while tail.len() > MAX_TAIL_LINES || tail.iter().map(String::len).sum::<usize>() > MAX_TAIL_BYTES {
+                tail.pop_front();
             }
             report(events, Event::Output(line)).await?;
         }
@@ -185,10 +185,10 @@ impl Docker {
         if status.success() {
             return Ok(());
         }
-        let lines = || last.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
+        let lines = || tail.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
         let reason = lines().find_map(|line| line.strip_prefix("ERROR: ")).or(lines().next().map(String::as_str));
         let reason = reason.map_or_else(|| format!("docker exited with {status}"), |line| format!("{line:.500}"));
-        Err(BuildError::Docker { reason, output: Vec::from(last).join("\n") })
+        Err(BuildError::Docker { reason, output: Vec::from(tail).join("\n") })
     }
 
     fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(ProcessGroup, pipe::Receiver)> {

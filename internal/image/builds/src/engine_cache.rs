@@ -73,9 +73,9 @@ struct Record {
 #[derive(Default)]
 struct LastCleanup {
     /// In milliseconds since the Unix epoch.
-    began_at: i64,
+    started_at: i64,
     /// Whether it kept no records, because it was a prune or disk space was low.
-    had_no_quota: bool,
+    had_zero_quota: bool,
 }
 
 pub(crate) struct EngineCache {
@@ -132,11 +132,11 @@ impl EngineCache {
     /// Records a build's time range. Called before the build with the latest possible end, in case of a crash, and
     /// afterward with the actual end.
     pub(crate) async fn record_build(&self, build: Span) {
-        let note = |spans: &mut Vec<Span>| {
+        let update = |spans: &mut Vec<Span>| {
             spans.retain(|span| span.start() != build.start());
             spans.push(build);
         };
-        if let Err(error) = self.change_spans(note).await {
+        if let Err(error) = self.change_spans(update).await {
             tracing::warn!(%error, "cannot record the build time; cleanups will not remove this build's cache");
         }
     }
@@ -150,9 +150,9 @@ impl EngineCache {
             return Ok(0);
         }
         let quota = if cleanup == CacheCleanup::Routine { quota(self.root().await?) } else { 0 };
-        let has_built_since = spans.iter().any(|span| *span.end() >= last.began_at);
-        let has_disk_state_changed = last.had_no_quota != (quota == 0);
-        let is_due = has_built_since || has_disk_state_changed || now - last.began_at >= DAY_MS;
+        let has_built_since = spans.iter().any(|span| *span.end() >= last.started_at);
+        let has_disk_state_changed = last.had_zero_quota != (quota == 0);
+        let is_due = has_built_since || has_disk_state_changed || now - last.started_at >= DAY_MS;
         if cleanup == CacheCleanup::Routine && !is_due {
             return Ok(0);
         }
@@ -168,7 +168,7 @@ impl EngineCache {
         let is_needed =
             |span: &Span| *span.end() >= now || records.iter().any(|record| span.contains(&record.created_at_ms));
         self.change_spans(|spans| spans.retain(is_needed)).await?;
-        *last = LastCleanup { began_at: now, had_no_quota: quota == 0 };
+        *last = LastCleanup { started_at: now, had_zero_quota: quota == 0 };
         Ok(freed)
     }
 
@@ -259,18 +259,18 @@ fn quota(engine_root: &Path) -> u64 {
 /// Returns the records of JACO's builds that are too old or over the quota. The newest come first, because Docker
 /// cannot remove a record before its children.
 fn evictable<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
-    let mut own =
+    let mut selected =
         Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.created_at_ms))));
-    own.sort_by_key(|record| std::cmp::Reverse(record.used_at));
+    selected.sort_by_key(|record| std::cmp::Reverse(record.used_at));
     let mut total = 0;
-    own.retain(|record| {
+    selected.retain(|record| {
         total += record.bytes;
         let is_beyond_quota = total >= quota;
         let is_too_old = now - record.used_at >= UNUSED_TTL_MS;
         is_beyond_quota || is_too_old
     });
-    own.sort_by_key(|record| std::cmp::Reverse(record.created_at_ms));
-    own
+    selected.sort_by_key(|record| std::cmp::Reverse(record.created_at_ms));
+    selected
 }
 
 fn success(response: Response<Bytes>) -> io::Result<Bytes> {

@@ -100,7 +100,7 @@ pub(crate) enum ContextError {
     #[error("additional contexts require `data_dir` to be on a file system with nanosecond timestamps")]
     CoarseTimestamps,
     #[error("a file in the build context changed during the upload; apply again when nothing is writing to it")]
-    NotAsListed,
+    DigestMismatch,
     #[error("the node's cached copy of {0:?} was damaged; apply again to upload it again")]
     Damaged(String),
 }
@@ -189,7 +189,7 @@ impl From<ContextError> for UserError {
             }
             ContextError::UnsuitableFiles(_) => coded(ErrorCode::ProjectFileInvalid),
             ContextError::NoDockerfile(_) | ContextError::CoarseTimestamps => coded(ErrorCode::BuildFailed),
-            ContextError::NotAsListed | ContextError::Damaged(_) => coded(ErrorCode::DigestMismatch),
+            ContextError::DigestMismatch | ContextError::Damaged(_) => coded(ErrorCode::DigestMismatch),
         }
     }
 }

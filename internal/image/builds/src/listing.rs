@@ -32,7 +32,7 @@ impl Listing {
     pub(crate) fn add(&mut self, entry: v1::ContextEntry) -> Result<(), ContextError> {
         let shown = format!("{:.200}", entry.path);
         let invalid = |problem| ContextError::InvalidEntry { path: shown.clone(), problem };
-        let entry = entry.read().ok_or_else(|| invalid(EntryProblem::Digest))?;
+        let entry = entry.into_domain().ok_or_else(|| invalid(EntryProblem::Digest))?;
         self.check(&entry).map_err(invalid)?;
         self.used.bytes = self.used.bytes.saturating_add(entry.bytes());
         self.used.name_bytes += entry.path.len() + target(&entry).map_or(0, str::len);

@@ -20,7 +20,7 @@ use crate::transfer::{BuildSlot, Transfer};
 use crate::{tarball, tree};
 
 /// A build that holds the node's build slot.
-pub(crate) struct Run<'a> {
+pub(crate) struct BuildRun<'a> {
     pub(crate) slot: &'a BuildSlot,
     pub(crate) docker: &'a Docker,
     pub(crate) job: &'a Job,
@@ -33,21 +33,21 @@ pub(crate) struct Run<'a> {
 
 /// The materialized additional contexts.
 #[derive(Default)]
-struct Additional {
+struct AdditionalContexts {
     /// The directories, by context name.
     dirs: BTreeMap<String, String>,
     digests: Vec<String>,
 }
 
-impl Run<'_> {
+impl BuildRun<'_> {
     /// Runs the build and returns its fingerprint.
     pub(crate) async fn build(&self, mut transfer: Transfer<'_>) -> Result<String, BuildError> {
-        let Run { slot, docker, job, tag, namespace, .. } = *self;
+        let BuildRun { slot, docker, job, tag, namespace, .. } = *self;
         let events = transfer.events;
         // A crash may have left the directory behind.
         let root = self.root.clone();
         slot.blocking(move || tree::remove(&root)).await?;
-        let named = match &job.build.dockerfile {
+        let dockerfile_name = match &job.build.dockerfile {
             Dockerfile::Path(path) => path,
             Dockerfile::Inline(_) => ADDED_DOCKERFILE,
         };
@@ -58,8 +58,9 @@ impl Run<'_> {
                 // build: Docker's build cache is here.
                 let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
                 slot.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
-                let Additional { dirs, digests } = &self.receive_additional(&mut transfer).await?;
-                let arguments = arguments(job, &BuildParams { context: url, dockerfile: named, tag, namespace, dirs });
+                let AdditionalContexts { dirs, digests } = &self.receive_additional(&mut transfer).await?;
+                let arguments =
+                    arguments(job, &BuildParams { context: url, dockerfile: dockerfile_name, tag, namespace, dirs });
                 retry_on_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
                 return Ok(job.fingerprint(&files_digest("", digests.iter().map(String::as_str))));
             }
@@ -67,10 +68,10 @@ impl Run<'_> {
         let (listing, dir) = transfer.receive(slot, self.cache, (job, context)).await?;
         // The name `-` would mean standard input.
         let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
-        let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
-        let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(named.to_owned()))?;
+        let dockerfile = [ADDED_DOCKERFILE, dockerfile_name].into_iter().find(is_file);
+        let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(dockerfile_name.to_owned()))?;
         let entries: Arc<[ContextEntry]> = listing.entries.into();
-        let Additional { dirs, digests } = &self.receive_additional(&mut transfer).await?;
+        let AdditionalContexts { dirs, digests } = &self.receive_additional(&mut transfer).await?;
         let mut tree = None;
         if tree::can_materialize(&entries) {
             let root = self.root.clone();
@@ -94,8 +95,8 @@ impl Run<'_> {
         Ok(job.fingerprint(&files_digest(&digest, digests.iter().map(String::as_str))))
     }
 
-    async fn receive_additional(&self, transfer: &mut Transfer<'_>) -> Result<Additional, BuildError> {
-        let mut additional = Additional::default();
+    async fn receive_additional(&self, transfer: &mut Transfer<'_>) -> Result<AdditionalContexts, BuildError> {
+        let mut additional = AdditionalContexts::default();
         for (name, path) in self.job.build.additional_directories() {
             report(transfer.events, Event::AdditionalContext(name.clone())).await?;
             // Paths cannot contain a NUL byte, so this key never collides with that of a main context.
@@ -106,8 +107,8 @@ impl Run<'_> {
                 return Err(ContextError::UnsuitableFiles(name.clone()).into());
             }
             let (root, entries) = (self.root.clone(), listing.entries);
-            let lay_out = move || Ok((tree::materialize_files(&root, &dir, &entries)?, context_digest(&entries)));
-            let (context_dir, digest) = self.slot.blocking(lay_out).await?;
+            let materialize = move || Ok((tree::materialize_files(&root, &dir, &entries)?, context_digest(&entries)));
+            let (context_dir, digest) = self.slot.blocking(materialize).await?;
             let context_dir = context_dir.ok_or(ContextError::CoarseTimestamps)?;
             additional.dirs.insert(name.clone(), context_dir.to_string_lossy().into_owned());
             additional.digests.push(digest);

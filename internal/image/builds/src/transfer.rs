@@ -60,12 +60,12 @@ impl Transfer<'_> {
         let cache = cache.clone();
         let deployment = job.deployment.clone();
         let context = context.to_owned();
-        let ((dir, wanted), listing) =
+        let ((dir, missing), listing) =
             slot.blocking(move || Ok((cache.prepare(&deployment, &context, &listing.entries)?, listing))).await?;
-        check_disk(&dir, wanted.iter().map(|file| file.bytes).sum())?;
-        let entries = wanted.iter().map(|file| file.index).collect();
+        check_disk(&dir, missing.iter().map(|file| file.bytes).sum())?;
+        let entries = missing.iter().map(|file| file.index).collect();
         report(self.events, Event::Wanted(v1::WantedFiles { entries })).await?;
-        let mut receiver = Receiver::new(dir.clone(), wanted);
+        let mut receiver = Receiver::new(dir.clone(), missing);
         while !receiver.is_done() {
             let Message::Data(data) = self.next().await? else { return Err(BuildError::UnexpectedMessage) };
             receiver = slot.blocking(move || receiver.write(&data).map(|()| receiver)).await?;

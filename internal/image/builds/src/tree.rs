@@ -59,7 +59,7 @@ pub(crate) fn materialize_files(root: &Path, dir: &Path, entries: &[ContextEntry
             }
             ContextContent::Directory => fs::create_dir(&destination)?,
             ContextContent::File { bytes: 0, digest } => {
-                File::create(&destination)?.set_modified(time(last_change, digest))?
+                File::create(&destination)?.set_modified(mtime_for(last_change, digest))?
             }
             ContextContent::File { digest, .. } => {
                 let cached = dir.join(file_name(digest));
@@ -69,7 +69,7 @@ pub(crate) fn materialize_files(root: &Path, dir: &Path, entries: &[ContextEntry
                 } else {
                     fs::copy(&cached, &destination)?;
                 }
-                File::open(&destination)?.set_modified(time(cached.metadata()?.mtime(), digest))?;
+                File::open(&destination)?.set_modified(mtime_for(cached.metadata()?.mtime(), digest))?;
             }
         }
         fs::set_permissions(destination, Permissions::from_mode(*mode))?;
@@ -100,6 +100,6 @@ pub(crate) fn materialize(
 
 /// Returns a modification time whose nanoseconds are derived from the digest. Docker detects changes by size and
 /// timestamp, and many files arrive within one clock tick.
-fn time(seconds: i64, [a, b, c, d, ..]: &[u8; 32]) -> std::time::SystemTime {
+fn mtime_for(seconds: i64, [a, b, c, d, ..]: &[u8; 32]) -> std::time::SystemTime {
     UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), u32::from_le_bytes([*a, *b, *c, *d]) % 1_000_000_000)
 }

@@ -29,17 +29,18 @@ pub enum Exported {
 
 impl Images {
     /// Exports all blobs of an image that has no upstream registry, fetching them from other nodes as needed. Blobs in
-    /// `known` are sent without their data.
+    /// `already_saved` are sent without their data.
     pub fn export(
         self: &Arc<Self>,
         digest: Digest,
-        known: BTreeSet<Digest>,
+        already_saved: BTreeSet<Digest>,
     ) -> BoxStream<'static, Result<Exported, ImageError>> {
         let (images, reader) = (Arc::clone(self), Arc::clone(self));
         let blobs = async move { images.complete_tree(digest).await.map(|blobs| stream::iter(blobs).map(Ok)) };
         let parts = move |blob: Result<Digest, ImageError>| {
             let blob = blob?;
-            let chunks = if known.contains(&blob) { Some(stream::empty().boxed()) } else { reader.read_local(blob, 0) };
+            let chunks =
+                if already_saved.contains(&blob) { Some(stream::empty().boxed()) } else { reader.read_local(blob, 0) };
             let chunks = chunks.ok_or(ImageError::Missing)?.map_ok(Exported::Data);
             Ok::<_, ImageError>(stream::iter([Ok(Exported::Blob(blob))]).chain(chunks))
         };

@@ -56,7 +56,7 @@ struct Sweep {
     transient: BTreeSet<Digest>,
     architectures: BTreeSet<String>,
     now: SystemTime,
-    unused_for: Duration,
+    unused_ttl: Duration,
     cleanup: Cleanup,
 }
 
@@ -68,7 +68,7 @@ impl Images {
 
     /// Returns the images that are reserved for an apply that is about to reference them.
     pub fn reserved(&self, view: &View) -> BTreeSet<Digest> {
-        let named_since = |digest: Digest, index: u64| {
+        let referenced_since = |digest: Digest, index: u64| {
             let is_pushed = |push: &PushedImage| {
                 view.version::<PushedImage>(&push.key()) > Some(index) && push.digest == digest.to_string()
             };
@@ -79,10 +79,12 @@ impl Images {
                     view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
                 })
         };
-        let mut memory = self.state();
+        let mut state = self.state();
         let now = self.clock.monotonic();
-        memory.reservations.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));
-        memory.reservations.keys().copied().collect()
+        state
+            .reservations
+            .retain(|digest, reservation| now < reservation.until && !referenced_since(*digest, reservation.index));
+        state.reservations.keys().copied().collect()
     }
 
     /// Returns the needed images whose keeper nodes have all confirmed a complete copy. Confirmation is required
@@ -97,14 +99,14 @@ impl Images {
             if is_keeper(view, self.node, &voters, &needed.image) {
                 continue;
             }
-            let mut all_have_it = true;
+            let mut all_confirmed = true;
             for keeper in keepers(view, self.node, repository) {
                 if let Entry::Vacant(vacant) = responses.entry(keeper.id) {
                     vacant.insert(self.cluster.complete_images(keeper).await.unwrap_or_default());
                 }
-                all_have_it &= responses.get(&keeper.id).is_some_and(|complete| complete.contains(&digest));
+                all_confirmed &= responses.get(&keeper.id).is_some_and(|complete| complete.contains(&digest));
             }
-            if all_have_it {
+            if all_confirmed {
                 confirmed.insert(digest);
             }
         }
@@ -127,9 +129,9 @@ impl Images {
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
         let transient = self.kept_elsewhere(&view).await;
         kept.extend(needed_images(&view).into_keys().filter(|digest| !transient.contains(digest)));
-        let unused_for = if self.is_low_on_disk() { LOW_DISK_UNUSED_TTL } else { UNUSED_TTL };
+        let unused_ttl = if self.is_low_on_disk() { LOW_DISK_UNUSED_TTL } else { UNUSED_TTL };
         let sweep =
-            Sweep { kept, transient, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
+            Sweep { kept, transient, architectures: architectures(&view), now: self.now(), unused_ttl, cleanup };
         let freed = self.on_disk(move |disk| sweep.run(disk)).await;
         // Make the next replication pass recheck the disk, so that it finds blobs that were damaged or deleted
         // manually.
@@ -157,7 +159,7 @@ impl Sweep {
                 disk.use_blob(blob.digest, self.now);
                 continue;
             }
-            let is_old = self.now.duration_since(blob.used_at).is_ok_and(|unused| unused >= self.unused_for);
+            let is_old = self.now.duration_since(blob.used_at).is_ok_and(|unused| unused >= self.unused_ttl);
             let is_pruned = self.cleanup != Cleanup::Routine && !transient.contains(&blob.digest);
             if !is_old && !is_pruned {
                 continue;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use jaco_fs::{
-    AtomicFile, ContentStore, Durability, Hashing, Stored, create_private_directory, if_present, sync_directory,
+    AtomicFile, ContentStore, Durability, Hashing, StoredBlob, create_private_directory, if_present, sync_directory,
 };
 
 use crate::digest::Digest;
@@ -132,7 +132,7 @@ impl Disk {
         Ok(Writer { disk: Arc::clone(self), file: Hashing::new(file), synced: 0 })
     }
 
-    pub(crate) fn list(&self) -> io::Result<Vec<Stored<Digest>>> {
+    pub(crate) fn list(&self) -> io::Result<Vec<StoredBlob<Digest>>> {
         self.blobs.list(|name| Digest::from_hex(name.to_str()?))?.collect()
     }
 

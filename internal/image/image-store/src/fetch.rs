@@ -102,7 +102,7 @@ impl Images {
         }
         let architecture = architecture.to_owned();
         let request = BlobRequest::Substitute { image, architecture: architecture.clone() };
-        let (_, chunks) = self.first_to_send(&request, &[]).await.ok_or(ImageError::Missing)?;
+        let (_, chunks) = self.first_responder(&request, &[]).await.ok_or(ImageError::Missing)?;
         let manifest = self.store_manifest(collect(chunks, MAX_MANIFEST_BYTES).await?).await?;
         self.on_disk(move |disk| disk.set_substitute(image, &architecture, manifest)).await?;
         Ok(manifest)
@@ -122,15 +122,15 @@ impl Images {
     /// Joins or starts the transfer of a blob, or returns `None` if the blob is present. A transfer continues after its
     /// readers disconnect, because Docker retries a download that it has aborted.
     fn transfer(self: &Arc<Self>, wanted: &WantedBlob) -> Option<Transfer> {
-        let mut memory = self.state();
-        if let Some(transfer) = memory.transfers.get(&wanted.digest) {
+        let mut state = self.state();
+        if let Some(transfer) = state.transfers.get(&wanted.digest) {
             return Some(transfer.clone());
         }
         if self.disk.use_blob(wanted.digest, self.now()).is_some() {
             return None;
         }
         let (progress, transfer) = watch::channel(Progress::Searching);
-        memory.transfers.insert(wanted.digest, Transfer(transfer.clone()));
+        state.transfers.insert(wanted.digest, Transfer(transfer.clone()));
         let (images, wanted) = (Arc::clone(self), wanted.clone());
         self.spawn(async move {
             let result = images.try_sources(&wanted, &progress).await;
@@ -174,14 +174,15 @@ impl Images {
     /// Finds a node that has the blob, or else one that downloads it from the upstream registry on behalf of all nodes.
     async fn next_node(&self, wanted: &WantedBlob, failed: &[NodeId]) -> Option<(NodeId, BlobStream)> {
         let WantedBlob { digest, size, repository } = wanted.clone();
-        if let Some(found) = self.first_to_send(&BlobRequest::Present(digest), failed).await {
+        if let Some(found) = self.first_responder(&BlobRequest::Present(digest), failed).await {
             return Some(found);
         }
         let request = BlobRequest::FromUpstream { digest, size, repository: repository? };
         let view = self.store.view();
-        let mut before = ranked(&view, self.node, &digest.to_string());
-        before.truncate(before.iter().position(|node| node.id == self.node).unwrap_or(0).min(MAX_UPSTREAM_DELEGATES));
-        for node in before {
+        let mut delegates = ranked(&view, self.node, &digest.to_string());
+        delegates
+            .truncate(delegates.iter().position(|node| node.id == self.node).unwrap_or(0).min(MAX_UPSTREAM_DELEGATES));
+        for node in delegates {
             if !failed.contains(&node.id)
                 && let Some(found) = self.request_from(node, request.clone(), UPSTREAM_TIMEOUT).await
             {
@@ -191,7 +192,7 @@ impl Images {
         None
     }
 
-    async fn first_to_send(&self, request: &BlobRequest, failed: &[NodeId]) -> Option<(NodeId, BlobStream)> {
+    async fn first_responder(&self, request: &BlobRequest, failed: &[NodeId]) -> Option<(NodeId, BlobStream)> {
         let view = self.store.view();
         // Each node uses a different order, so that they do not all read from the same peer.
         let mut nodes = ranked(&view, self.node, &self.node.to_string());
@@ -207,8 +208,8 @@ impl Images {
             .await
     }
 
-    async fn request_from(&self, node: &Node, request: BlobRequest, limit: Duration) -> Option<(NodeId, BlobStream)> {
-        let chunks = tokio::time::timeout(limit, self.cluster.read(node, request)).await.ok()?.ok()?;
+    async fn request_from(&self, node: &Node, request: BlobRequest, timeout: Duration) -> Option<(NodeId, BlobStream)> {
+        let chunks = tokio::time::timeout(timeout, self.cluster.read(node, request)).await.ok()?.ok()?;
         Some((node.id, chunks))
     }
 
@@ -222,9 +223,10 @@ impl Images {
         let max_bytes = wanted.size.unwrap_or(MAX_MANIFEST_BYTES);
         let writer = self.on_disk(move |disk| disk.writer(max_bytes)).await?;
         let file = Arc::new(writer.share()?);
-        let show = |written| drop(progress.send_replace(Progress::Writing { file: Arc::clone(&file), written }));
-        show(0);
-        let writer = write_all(writer, chunks, max_bytes, show).await?;
+        let report_progress =
+            |written| drop(progress.send_replace(Progress::Writing { file: Arc::clone(&file), written }));
+        report_progress(0);
+        let writer = write_all(writer, chunks, max_bytes, report_progress).await?;
         let size = writer.written();
         let now = self.now();
         blocking(move || writer.finish(digest, now)).await?;

@@ -53,7 +53,7 @@ impl Manifest {
     /// Returns the media type, which OCI documents may omit.
     pub(crate) fn media_type(&self) -> &str {
         match (&self.media_type, &self.manifests) {
-            (Some(written), _) => written,
+            (Some(declared), _) => declared,
             (None, Some(_)) => "application/vnd.oci.image.index.v1+json",
             (None, None) => "application/vnd.oci.image.manifest.v1+json",
         }
@@ -74,8 +74,9 @@ impl Manifest {
     /// Returns the manifests in an index that Docker could select on these architectures.
     pub(crate) fn children_for(&self, architectures: &BTreeSet<String>) -> Vec<&Descriptor> {
         let built_for = |architecture: &str| {
-            let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
-            Vec::from_iter(self.children().iter().filter(|child| child.platform.as_ref().is_none_or(fits)))
+            let matches_platform =
+                |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
+            Vec::from_iter(self.children().iter().filter(|child| child.platform.as_ref().is_none_or(matches_platform)))
         };
         let for_node = |architecture: &String| {
             let native = built_for(architecture);

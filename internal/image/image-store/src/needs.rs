@@ -6,7 +6,7 @@ use jaco_registry_client::Repository;
 use jaco_state::View;
 use jaco_types::{
     Deployment, ErrorCode, ImageSource, Node, NodeId, NodeStatus, PullPolicy, PushedImage, ReplicaObserved,
-    ServiceSpec, own_architecture,
+    ServiceSpec, local_architecture,
 };
 
 use crate::digest::Digest;
@@ -69,9 +69,10 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, NeededImage> {
 
 /// Returns the responsive nodes in rendezvous hash order for `key`. Any two nodes have the same relative order in every
 /// view, so nodes that query only their predecessors never deadlock.
-pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node> {
+pub(crate) fn ranked<'v>(view: &'v View, local_node: NodeId, key: &str) -> Vec<&'v Node> {
     let is_responsive = |node: &&Node| {
-        node.id == own || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_unresponsive())
+        node.id == local_node
+            || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_unresponsive())
     };
     let mut nodes = Vec::from_iter(view.list::<Node>().filter(is_responsive));
     nodes.sort_by_cached_key(|node| Digest::of(format!("{key} {}", node.id).as_bytes()));
@@ -80,19 +81,19 @@ pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node
 
 /// Whether this node must keep a complete copy. With a single voter, all nodes keep cluster-only images, because that
 /// voter may be about to be replaced.
-pub(crate) fn is_keeper(view: &View, own: NodeId, voters: &[NodeId], image: &Image) -> bool {
-    let Some(repository) = &image.repository else { return voters.contains(&own) || voters.len() < 2 };
-    keepers(view, own, repository).any(|node| node.id == own)
+pub(crate) fn is_keeper(view: &View, local_node: NodeId, voters: &[NodeId], image: &Image) -> bool {
+    let Some(repository) = &image.repository else { return voters.contains(&local_node) || voters.len() < 2 };
+    keepers(view, local_node, repository).any(|node| node.id == local_node)
 }
 
 /// Returns the nodes that keep a repository's images. All images of a repository use the same nodes, because they share
 /// layers.
 pub(crate) fn keepers<'v>(
     view: &'v View,
-    own: NodeId,
+    local_node: NodeId,
     repository: &Repository,
 ) -> impl Iterator<Item = &'v Node> + use<'v> {
-    ranked(view, own, &repository.to_string()).into_iter().take(UPSTREAM_IMAGE_COPIES)
+    ranked(view, local_node, &repository.to_string()).into_iter().take(UPSTREAM_IMAGE_COPIES)
 }
 
 /// Returns the images that replicas failed to pull. The nodes that keep them may be unable to reach the registry while
@@ -108,6 +109,6 @@ pub(crate) fn failed_pulls(view: &View) -> BTreeSet<Digest> {
 
 /// Returns the architectures whose layers a copy includes.
 pub(crate) fn architectures(view: &View) -> BTreeSet<String> {
-    let of_nodes = view.list::<Node>().map(|node| node.architecture.as_str());
-    of_nodes.chain([own_architecture()]).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    let node_architectures = view.list::<Node>().map(|node| node.architecture.as_str());
+    node_architectures.chain([local_architecture()]).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jaco_registry_client::Login;
-use jaco_types::{ImageInfo, own_architecture};
+use jaco_types::{ImageInfo, local_architecture};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::JoinSet;
@@ -62,7 +62,7 @@ impl Images {
         let image = match source {
             ManifestSource::Original => image.clone(),
             ManifestSource::Substitute => {
-                Image { digest: self.substitute(image.digest, own_architecture()).await?, repository: None }
+                Image { digest: self.substitute(image.digest, local_architecture()).await?, repository: None }
             }
         };
         self.manifest(image.digest, image.repository.as_ref()).await?;
@@ -77,12 +77,12 @@ impl Images {
 }
 
 impl Registry {
-    async fn open(images: &Arc<Images>, version: &str, offered: Option<Image>) -> Result<Registry, ImageError> {
+    async fn open(images: &Arc<Images>, version: &str, pull_image: Option<Image>) -> Result<Registry, ImageError> {
         // Not `localhost`, which Docker may resolve to `::1`.
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let login = Login { username: "jaco".to_owned(), password: random_token()? };
-        let shared = Arc::new(Shared::new(Arc::clone(images), login, offered));
+        let shared = Arc::new(Shared::new(Arc::clone(images), login, pull_image));
         let open = CancellationToken::new();
         let served = open.clone().run_until_cancelled_owned(serve(listener, Arc::clone(&shared)));
         images.spawn(async move { served.await.unwrap_or_default() });
@@ -134,7 +134,7 @@ impl Registry {
     /// image.
     pub async fn into_substitute(self, image: Digest) -> Result<(), ImageError> {
         let manifest = self.pushed_digest()?;
-        self.shared.images.on_disk(move |disk| disk.set_substitute(image, own_architecture(), manifest)).await
+        self.shared.images.on_disk(move |disk| disk.set_substitute(image, local_architecture(), manifest)).await
     }
 }
 
@@ -149,7 +149,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
             Ok((stream, _)) => stream,
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                shared.failed(error.into());
+                shared.record_failure(error.into());
                 return;
             }
         };
@@ -171,7 +171,7 @@ async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> HandlerResu
     shared.check_credentials(request.headers())?;
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
-    let takes_uploads = shared.offered.is_none();
+    let accepts_uploads = shared.pull_image.is_none();
     match (method, Vec::from_iter(path.split('/')).as_slice()) {
         (Method::GET | Method::HEAD, ["", "v2", ""]) => shared::empty(http::Response::builder()),
         (Method::GET | Method::HEAD, ["", "v2", _, .., "manifests", reference]) => {
@@ -179,13 +179,13 @@ async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> HandlerResu
         }
         (Method::HEAD, ["", "v2", _, .., "blobs", digest]) => pull::blob_size(shared, digest),
         (Method::GET, ["", "v2", _, .., "blobs", digest]) => pull::blob(shared, digest, request.headers()).await,
-        (Method::PUT, ["", "v2", _, .., "manifests", reference]) if takes_uploads => {
+        (Method::PUT, ["", "v2", _, .., "manifests", reference]) if accepts_uploads => {
             push::manifest(shared, reference, request).await
         }
-        (Method::POST, ["", "v2", _, .., "blobs", "uploads", ""]) if takes_uploads => {
+        (Method::POST, ["", "v2", _, .., "blobs", "uploads", ""]) if accepts_uploads => {
             push::begin(shared, request).await
         }
-        (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => {
+        (_, ["", "v2", _, .., "blobs", "uploads", id]) if accepts_uploads => {
             push::continue_upload(shared, id, request).await
         }
         (Method::GET, _) => Err(ErrorResponse::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such endpoint")),

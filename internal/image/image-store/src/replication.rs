@@ -41,9 +41,9 @@ impl Tree {
         let mut tree = Tree::default();
         let substitutes =
             architectures.iter().filter_map(|architecture| disk.try_substitute(image, architecture).transpose());
-        for top in substitutes.chain([Ok(image)]) {
+        for root in substitutes.chain([Ok(image)]) {
             let mut blobs = BTreeSet::new();
-            let has_manifests = add_blobs(disk, top?, architectures, &mut blobs)?;
+            let has_manifests = add_blobs(disk, root?, architectures, &mut blobs)?;
             tree.is_complete |= has_manifests && blobs.iter().all(|blob| disk.size(*blob).is_some());
             tree.blobs.extend(blobs);
         }
@@ -60,20 +60,20 @@ impl Tree {
 /// Returns whether all manifests were present.
 fn add_blobs(
     disk: &Disk,
-    top: Digest,
+    root: Digest,
     architectures: &BTreeSet<String>,
     blobs: &mut BTreeSet<Digest>,
 ) -> io::Result<bool> {
-    let mut unread = vec![top];
+    let mut pending = vec![root];
     let mut has_all = true;
-    while let Some(digest) = unread.pop() {
+    while let Some(digest) = pending.pop() {
         if !blobs.insert(digest) {
             continue;
         }
         match disk.try_read_small(digest)?.and_then(|bytes| Manifest::parse(&bytes).ok()) {
             Some(manifest) => {
                 blobs.extend(manifest.blobs().map(|blob| blob.digest));
-                unread.extend(manifest.children_for(architectures).iter().map(|child| child.digest));
+                pending.extend(manifest.children_for(architectures).iter().map(|child| child.digest));
             }
             None => has_all = false,
         }
@@ -146,9 +146,9 @@ impl Images {
         let architectures = architectures(&view);
         self.state().backoffs.retain(|image, _| needed.contains_key(image));
         let mut kept = Vec::from_iter(needed.into_values());
-        let missed = failed_pulls(&view);
+        let failed_images = failed_pulls(&view);
         kept.retain(|NeededImage { image, .. }| {
-            is_keeper(&view, self.node, &voters, image) || missed.contains(&image.digest)
+            is_keeper(&view, self.node, &voters, image) || failed_images.contains(&image.digest)
         });
         kept.sort_by_key(|needed| (!needed.is_active, needed.image.repository.is_some()));
         let mut result = Ok(());
@@ -164,8 +164,8 @@ impl Images {
                 self.state().complete.insert(digest, architectures.clone());
                 continue;
             };
-            let length = backoff.map_or(MIN_BACKOFF, |backoff| MAX_BACKOFF.min(backoff.delay * 2));
-            self.state().backoffs.insert(digest, Backoff { delay: length, until: self.clock.monotonic() + length });
+            let delay = backoff.map_or(MIN_BACKOFF, |backoff| MAX_BACKOFF.min(backoff.delay * 2));
+            self.state().backoffs.insert(digest, Backoff { delay, until: self.clock.monotonic() + delay });
             tracing::debug!(%digest, %error, "cannot replicate the image to this node yet");
             if needed.is_active && (needed.image.repository.is_none() || error.is_local()) {
                 result = Err(UserError::from(error).with("digest", digest));
@@ -207,14 +207,14 @@ impl Images {
     /// Fetches all blobs of an image for the nodes' architectures.
     pub(crate) async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
         let architectures = architectures(&self.store.view());
-        let mut unread = vec![image.digest];
+        let mut pending = vec![image.digest];
         let mut seen = BTreeSet::new();
-        while let Some(digest) = unread.pop() {
+        while let Some(digest) = pending.pop() {
             if !seen.insert(digest) {
                 continue;
             }
             let (manifest, _) = self.manifest(digest, image.repository.as_ref()).await?;
-            unread.extend(manifest.children_for(&architectures).iter().map(|child| child.digest));
+            pending.extend(manifest.children_for(&architectures).iter().map(|child| child.digest));
             let large_layers = &manifest.large_layers();
             let fetches = Vec::from_iter(manifest.blobs().map(|blob| {
                 let wanted =

@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use jaco_registry_client::{Repository, Upstream};
 use jaco_state::{BoxFuture, Store};
 use jaco_testkit::{TestStore, cluster_store, deployed, deployment_spec, ready_node, service};
-use jaco_types::{DeploymentRevision, ErrorCode, ImageSource, Node, NodeId, NodeState, UserError, own_architecture};
+use jaco_types::{DeploymentRevision, ErrorCode, ImageSource, Node, NodeId, NodeState, UserError, local_architecture};
 use serde_json::json;
 
 use crate::{BlobRequest, BlobStream, Cluster, Digest, Image, Images, Options};
@@ -151,7 +151,7 @@ struct Sample {
 impl Sample {
     fn new(text: &str) -> Self {
         let settings = json!({"Env": [format!("TEXT={text}")], "Volumes": {"/data": {}}});
-        let config = json!({"architecture": own_architecture(), "os": "linux", "config": settings}).to_string();
+        let config = json!({"architecture": local_architecture(), "os": "linux", "config": settings}).to_string();
         let base = Vec::from_iter((0..700_000u32).map(|number| (number % 251) as u8));
         let blobs = [Bytes::from(config), base.into(), text.to_owned().into()];
         let [config, base, own] = blobs.each_ref().map(|blob| descriptor(blob));

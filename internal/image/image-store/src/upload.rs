@@ -81,11 +81,11 @@ pub struct Upload {
 impl Images {
     /// Starts uploading an image with this configuration. Layers are reused only from the images in `sender_view`, the
     /// cluster state that the sender can see.
-    pub async fn begin_upload(self: &Arc<Self>, text: Bytes, known: &View) -> Result<Upload, ImageError> {
+    pub async fn begin_upload(self: &Arc<Self>, text: Bytes, sender_view: &View) -> Result<Upload, ImageError> {
         let configuration = Configuration::parse(&text)?;
         let arriving = Arc::clone(&self.arriving).read_owned().await;
         let mut layers = BTreeMap::new();
-        for (diff_id, layer) in self.claimed_layers(known, Digest::of(&text)).await {
+        for (diff_id, layer) in self.claimed_layers(sender_view, Digest::of(&text)).await {
             let is_wanted = configuration.rootfs.diff_ids.contains(&diff_id) && !layers.contains_key(&diff_id);
             if is_wanted && self.diff_id_of(&layer).await.is_ok_and(|computed| computed == diff_id) {
                 layers.insert(diff_id, (layer.digest, layer.size));
@@ -97,22 +97,23 @@ impl Images {
 
     /// Returns the layers of the known images, with their claimed diff IDs. Layers of an image with the same
     /// configuration come first, so that the same image gets the same digest again.
-    async fn claimed_layers(self: &Arc<Self>, known: &View, own: Digest) -> Vec<(Digest, Descriptor)> {
-        let searches = Vec::from_iter(needed_images(known).into_keys().map(|image| self.parts_of(image).boxed()));
+    async fn claimed_layers(self: &Arc<Self>, sender_view: &View, config_digest: Digest) -> Vec<(Digest, Descriptor)> {
+        let searches =
+            Vec::from_iter(needed_images(sender_view).into_keys().map(|image| self.layers_by_config(image).boxed()));
         let found = stream::iter(searches)
             .buffer_unordered(MAX_CONCURRENT_SEARCHES)
             .take_until(tokio::time::sleep(SEARCH_TIMEOUT));
         let mut found = Vec::from_iter(found.collect::<Vec<_>>().boxed().await.into_iter().flatten());
-        found.sort_by_key(|(configuration, _)| (*configuration != own, *configuration));
+        found.sort_by_key(|(configuration, _)| (*configuration != config_digest, *configuration));
         found.into_iter().flat_map(|(_, layers)| layers).collect()
     }
 
     /// Returns the configuration digest and the layers of each of an image's manifests that some node has.
-    async fn parts_of(self: &Arc<Self>, image: Digest) -> Vec<(Digest, Vec<(Digest, Descriptor)>)> {
-        let Ok((top, _)) = self.manifest(image, None).await else { return Vec::new() };
-        let children = top.children_for(&crate::needs::architectures(&self.store.view()));
+    async fn layers_by_config(self: &Arc<Self>, image: Digest) -> Vec<(Digest, Vec<(Digest, Descriptor)>)> {
+        let Ok((root, _)) = self.manifest(image, None).await else { return Vec::new() };
+        let children = root.children_for(&crate::needs::architectures(&self.store.view()));
         let children = Vec::from_iter(children.iter().map(|child| child.digest));
-        let mut manifests = vec![top];
+        let mut manifests = vec![root];
         for child in children {
             manifests.extend(self.manifest(child, None).await.ok().map(|(manifest, _)| manifest));
         }

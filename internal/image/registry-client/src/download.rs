@@ -35,7 +35,7 @@ pub(crate) async fn start(
 ) -> Result<Download, RegistryError> {
     let headers = HeaderMap::new();
     let response = requests.retry(&upstream, || requests.get(&upstream, &blob, &headers)).await?;
-    let size = response.size;
+    let size = response.content_length;
     let transfer = Transfer { requests, upstream, blob, response, size, delivered: 0, position: 0, resumes: 0 };
     let bytes = try_unfold(transfer, |mut transfer| async move {
         Ok(transfer.next().await.map_err(io::Error::other)?.map(|bytes| (bytes, transfer)))
@@ -61,12 +61,12 @@ impl Transfer {
         loop {
             let reason = match self.response.next().await {
                 Ok(Some(mut bytes)) => {
-                    let known = (self.delivered - self.position).min(bytes.len() as u64);
+                    let already_delivered = (self.delivered - self.position).min(bytes.len() as u64);
                     self.position += bytes.len() as u64;
                     if self.size.is_some_and(|size| self.position > size) {
                         return Err(self.failed("the registry sent more data than it announced"));
                     }
-                    bytes.advance(known as usize);
+                    bytes.advance(already_delivered as usize);
                     if bytes.is_empty() {
                         continue;
                     }
@@ -127,7 +127,7 @@ impl Transfer {
 /// Returns the offset in the blob of a response's first byte, and the blob's total size if the response includes it.
 fn offset_of(response: &HttpResponse) -> Option<(u64, Option<u64>)> {
     if response.status == StatusCode::OK {
-        return Some((0, response.size));
+        return Some((0, response.content_length));
     }
     let (range, size) = response.headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
     Some((range.split_once('-')?.0.parse().ok()?, size.parse().ok()))

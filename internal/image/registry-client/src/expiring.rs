@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A map whose entries expire. When it is full, a new entry evicts the one that expires first.
-pub(crate) struct Expiring<K, V> {
+pub(crate) struct TtlCache<K, V> {
     entries: Mutex<HashMap<K, (V, Instant)>>,
     capacity: usize,
 }
 
-impl<K: Clone + Eq + Hash, V: Clone> Expiring<K, V> {
+impl<K: Clone + Eq + Hash, V: Clone> TtlCache<K, V> {
     pub(crate) fn new(capacity: usize) -> Self {
-        Expiring { entries: Mutex::default(), capacity }
+        TtlCache { entries: Mutex::default(), capacity }
     }
 
     /// Returns the value and its remaining lifetime.

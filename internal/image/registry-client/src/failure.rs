@@ -71,29 +71,29 @@ impl Failure {
         }
     }
 
-    /// Classifies a response from the registry or its token server. `sent` is the request's `Authorization` header.
+    /// Classifies a response from the registry or its token server. `authorization` is the request's `Authorization` header.
     pub(crate) async fn from_response(
         upstream: &Upstream,
         mut response: HttpResponse,
-        sent: Option<&HeaderValue>,
+        authorization: Option<&HeaderValue>,
     ) -> Self {
         let message = if response.is_redirected {
             None
         } else {
             let body = tokio::time::timeout(ERROR_BODY_TIMEOUT, response.read(MAX_ERROR_BYTES)).await;
-            body.ok().and_then(|body| message(&body.ok()?, &secrets(upstream, sent)))
+            body.ok().and_then(|body| message(&body.ok()?, &secrets(upstream, authorization)))
         };
-        let words = match message {
+        let summary = match message {
             Some(message) => format!("{}, {message}", status_text(response.status)),
             None => status_text(response.status),
         };
         if !matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            return Failure::from_status(upstream, response.status, &response.headers, words);
+            return Failure::from_status(upstream, response.status, &response.headers, summary);
         }
         let path = upstream.repository.path();
         let reason = match &upstream.login {
-            Some(login) => format!("rejected the credentials of {} for {path} ({words})", printable(&login.username)),
-            None => format!("requires credentials for {path} ({words})"),
+            Some(login) => format!("rejected the credentials of {} for {path} ({summary})", printable(&login.username)),
+            None => format!("requires credentials for {path} ({summary})"),
         };
         Failure::Permanent(RegistryError::Unauthorized { registry: upstream.registry(), reason })
     }
@@ -105,9 +105,9 @@ pub(crate) fn status_text(status: StatusCode) -> String {
 
 /// Returns the secrets to redact from an error, longest first. Redacting a secret that is part of another would expose
 /// the rest of the other.
-fn secrets(upstream: &Upstream, sent: Option<&HeaderValue>) -> Vec<String> {
+fn secrets(upstream: &Upstream, authorization: Option<&HeaderValue>) -> Vec<String> {
     let mut secrets = Vec::from_iter(upstream.login.iter().flat_map(|login| [login.encoded(), login.password.clone()]));
-    secrets.extend(sent.and_then(|value| Some(value.to_str().ok()?.split_once(' ')?.1.to_owned())));
+    secrets.extend(authorization.and_then(|value| Some(value.to_str().ok()?.split_once(' ')?.1.to_owned())));
     secrets.retain(|secret| !secret.is_empty());
     secrets.sort_by_key(|secret| Reverse(secret.len()));
     secrets
@@ -119,6 +119,6 @@ fn message(body: &[u8], secrets: &[String]) -> Option<String> {
     let text = ["/errors/0/message", "/details", "/message"].iter().find_map(|path| json.pointer(path)?.as_str())?;
     let text = secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "***"));
     // A URL's query string may contain a signature.
-    let words: Vec<&str> = text.split_whitespace().filter_map(|word| word.split('?').next()).collect();
-    Some(printable(&words.join(" "))).filter(|text| !text.is_empty())
+    let summary: Vec<&str> = text.split_whitespace().filter_map(|word| word.split('?').next()).collect();
+    Some(printable(&summary.join(" "))).filter(|text| !text.is_empty())
 }

@@ -19,7 +19,7 @@ pub(crate) async fn follow(
     mut headers: HeaderMap,
 ) -> Result<HttpResponse, Failure> {
     let mut url = start.clone();
-    let mut has_left = false;
+    let mut is_cross_origin = false;
     for redirects in 0..=MAX_REDIRECTS {
         let sent = transport.get(upstream.repository.registry(), &url, headers.clone()).await;
         let mut response = sent.map_err(|error| match Failure::from_send_error(upstream, error) {
@@ -28,7 +28,7 @@ pub(crate) async fn follow(
             failure => failure,
         })?;
         if !matches!(response.status.as_u16(), 301 | 302 | 303 | 307 | 308) {
-            if has_left && !response.status.is_success() {
+            if is_cross_origin && !response.status.is_success() {
                 return Err(redirect_target_failure(upstream, &url, &response));
             }
             response.is_redirected = redirects > 0;
@@ -37,7 +37,7 @@ pub(crate) async fn follow(
         let location = response.headers.get(LOCATION).and_then(|location| location.to_str().ok());
         url = resolve(upstream, &url, location.unwrap_or_default(), "a redirect")?;
         if url.origin() != start.origin() {
-            has_left = true;
+            is_cross_origin = true;
             headers.remove(AUTHORIZATION);
         }
     }
@@ -47,8 +47,8 @@ pub(crate) async fn follow(
 /// Resolves a URL from a server, and checks that it is allowed for this registry. `subject` describes the URL's source
 /// in errors.
 pub(crate) fn resolve(upstream: &Upstream, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
-    let named = if reference.is_empty() { None } else { base.join(reference).ok() };
-    match named {
+    let resolved = if reference.is_empty() { None } else { base.join(reference).ok() };
+    match resolved {
         Some(url) if url.scheme() == "https" || (url.scheme() == "http" && upstream.is_insecure) => Ok(url),
         Some(url) if url.scheme() == "http" => {
             let reason = format!("{subject} points to plain HTTP, but Docker does not list the registry as insecure");

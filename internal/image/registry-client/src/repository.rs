@@ -35,11 +35,11 @@ impl Repository {
         };
         // This must match the rule by which `RegistryCredential` selects credentials, or a password could be sent to
         // another host.
-        let names_host =
+        let is_registry_host =
             |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
         let (registry, path) = match name.split_once('/') {
             Some(("index.docker.io", path)) => (DOCKER_HUB, path),
-            Some((first, path)) if names_host(first) => (first, path),
+            Some((first, path)) if is_registry_host(first) => (first, path),
             _ => (DOCKER_HUB, name),
         };
         let prefix = if registry == DOCKER_HUB && !path.contains('/') { "library/" } else { "" };

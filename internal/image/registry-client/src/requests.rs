@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::challenge::Challenge;
 use crate::error::RegistryError;
-use crate::expiring::Expiring;
+use crate::expiring::TtlCache;
 use crate::failure::Failure;
 use crate::redirect::follow;
 use crate::token::{Grant, GrantSlot, MAX_TOKEN_TTL};
@@ -38,24 +38,24 @@ pub(crate) struct Resource {
 
 pub(crate) struct Requests {
     transport: Transport,
-    grants: Expiring<Upstream, Arc<GrantSlot>>,
+    grants: TtlCache<Upstream, Arc<GrantSlot>>,
     /// Keyed by registry and `is_insecure`.
-    unreachable: Expiring<(String, bool), RegistryError>,
+    unreachable: TtlCache<(String, bool), RegistryError>,
     /// Rate limit responses, keyed by registry and credentials. Limits apply per account, and logging in lifts the
     /// anonymous limit.
-    rate_limits: Expiring<(String, Option<Login>), String>,
+    rate_limits: TtlCache<(String, Option<Login>), String>,
     /// Insecure registries that responded over plain HTTP.
-    plain: Expiring<String, ()>,
+    plain_http: TtlCache<String, ()>,
 }
 
 impl Requests {
     pub(crate) fn new(certs_d: PathBuf, proxies: Proxies) -> Self {
         Requests {
             transport: Transport::new(certs_d, proxies),
-            grants: Expiring::new(MAX_ENTRIES),
-            unreachable: Expiring::new(MAX_ENTRIES),
-            rate_limits: Expiring::new(MAX_ENTRIES),
-            plain: Expiring::new(MAX_ENTRIES),
+            grants: TtlCache::new(MAX_ENTRIES),
+            unreachable: TtlCache::new(MAX_ENTRIES),
+            rate_limits: TtlCache::new(MAX_ENTRIES),
+            plain_http: TtlCache::new(MAX_ENTRIES),
         }
     }
 
@@ -107,9 +107,10 @@ impl Requests {
 
     /// Waits until the registry's rate limit ends. Other requests may extend it in the meantime.
     async fn wait_for_rate_limit(&self, upstream: &Upstream, wait_budget: &mut Duration) -> Result<(), RegistryError> {
-        while let Some((reason, rest)) = self.rate_limits.get(&(upstream.registry(), upstream.login.clone())) {
-            *wait_budget = wait_budget.checked_sub(rest).ok_or_else(|| rate_limited(upstream, reason, rest))?;
-            sleep(rest).await;
+        while let Some((reason, remaining)) = self.rate_limits.get(&(upstream.registry(), upstream.login.clone())) {
+            *wait_budget =
+                wait_budget.checked_sub(remaining).ok_or_else(|| rate_limited(upstream, reason, remaining))?;
+            sleep(remaining).await;
         }
         Ok(())
     }
@@ -122,12 +123,12 @@ impl Requests {
         headers: &HeaderMap,
     ) -> Result<HttpResponse, Failure> {
         let registry = upstream.registry();
-        if upstream.is_insecure && self.plain.get(&registry).is_some() {
+        if upstream.is_insecure && self.plain_http.get(&registry).is_some() {
             let outcome = self.get_with_scheme("http", upstream, resource, headers).await;
             if !matches!(outcome, Err(Failure::NoConnection(_))) {
                 return outcome;
             }
-            self.plain.remove(&registry);
+            self.plain_http.remove(&registry);
         }
         let reason = match self.get_with_scheme("https", upstream, resource, headers).await {
             Err(Failure::NoConnection(reason)) if upstream.is_insecure => reason,
@@ -135,14 +136,14 @@ impl Requests {
         };
         let mut outcome = self.get_with_scheme("http", upstream, resource, headers).await;
         match &mut outcome {
-            Ok(_) => self.plain.get_or_insert(registry, (), PLAIN_HTTP_TTL),
+            Ok(_) => self.plain_http.get_or_insert(registry, (), PLAIN_HTTP_TTL),
             // The HTTPS error is more informative, for example that the certificate is not trusted.
-            Err(Failure::NoConnection(plain)) => *plain = reason,
+            Err(Failure::NoConnection(plain_http)) => *plain_http = reason,
             // An HTTPS-only port may also hang up or not respond, just like a failing plain HTTP port.
             Err(
-                Failure::Transient(RegistryError::Unreachable { reason: plain, .. })
-                | Failure::Permanent(RegistryError::Unreachable { reason: plain, .. }),
-            ) => *plain = format!("over HTTPS, {reason}; over plain HTTP, {plain}"),
+                Failure::Transient(RegistryError::Unreachable { reason: plain_http, .. })
+                | Failure::Permanent(RegistryError::Unreachable { reason: plain_http, .. }),
+            ) => *plain_http = format!("over HTTPS, {reason}; over plain HTTP, {plain_http}"),
             Err(_) => {}
         }
         outcome
@@ -163,13 +164,13 @@ impl Requests {
             Box::pin(follow(&self.transport, upstream, &url, headers))
         };
         let slot = self.grants.get_or_insert(upstream.clone(), Arc::default(), MAX_TOKEN_TTL);
-        let (mut authorization, seen) = slot.current().await;
+        let (mut authorization, seen_renewals) = slot.current().await;
         let mut response = send(authorization.clone()).await?;
         if response.status == StatusCode::UNAUTHORIZED {
             match (Challenge::of(&response.headers), upstream.login.as_ref().and_then(Grant::basic)) {
                 (Some(Challenge::Bearer(server)), _) => {
                     let renewal = Box::pin(Grant::bearer(&self.transport, upstream, &url, &server));
-                    authorization = Some(slot.renew(seen, renewal).await?);
+                    authorization = Some(slot.renew(seen_renewals, renewal).await?);
                     response = send(authorization.clone()).await?;
                 }
                 // The same password would be rejected again.
@@ -192,7 +193,7 @@ impl Requests {
                             }
                         }
                     };
-                    authorization = Some(slot.renew(seen, Box::pin(attempt)).await?);
+                    authorization = Some(slot.renew(seen_renewals, Box::pin(attempt)).await?);
                     response = match tried {
                         Some(outcome) => outcome?,
                         None => send(authorization.clone()).await?,
@@ -220,7 +221,7 @@ impl Requests {
     }
 }
 
-fn rate_limited(upstream: &Upstream, reason: String, rest: Duration) -> RegistryError {
-    let retry_after = Duration::from_secs(rest.as_secs() + u64::from(rest.subsec_nanos() > 0));
+fn rate_limited(upstream: &Upstream, reason: String, remaining: Duration) -> RegistryError {
+    let retry_after = Duration::from_secs(remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0));
     RegistryError::RateLimited { registry: upstream.registry(), reason, retry_after }
 }

@@ -33,8 +33,8 @@ pub fn check_feature_level(view: &View) -> Result<(), UserError> {
 /// Returns the architecture to build a service for.
 pub fn architecture(view: &View, deployment: &DeploymentName, name: &ServiceName, service: &ServiceSpec) -> String {
     let name = service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name);
-    let is_its = |replica: &&ReplicaDesired| replica.deployment == *deployment && replica.service == *name;
-    let replicas = |node: &Node| view.on_node::<ReplicaDesired>(node.id).filter(is_its).count();
+    let belongs_to_service = |replica: &&ReplicaDesired| replica.deployment == *deployment && replica.service == *name;
+    let replicas = |node: &Node| view.on_node::<ReplicaDesired>(node.id).filter(belongs_to_service).count();
     architecture_for(service, &Vec::from_iter(view.list::<Node>()), replicas)
 }
 
@@ -62,12 +62,13 @@ pub(crate) fn assign_built_images(
     for planned in take_in_order(spec, request, view.cluster().is_some_and(ClusterMeta::has_named_contexts))? {
         let (name, build, bases) = (&planned.service, &planned.build, planned.base_fingerprints(spec)?);
         let Some(service) = spec.services.get_mut(name) else { continue };
-        let before = active.and_then(|active| active.services.get(name));
+        let active_service = active.and_then(|active| active.services.get(name));
         if build.is_optional && !request.build {
             // An image from `--build` is kept like any pinned digest, until a newer one is requested.
-            let stays = !request.pull && service.pull_policy != PullPolicy::Always;
-            let same = before.filter(|before| stays && before.container.image == service.container.image);
-            if let Some(image) = same.and_then(built_image) {
+            let keeps_image = !request.pull && service.pull_policy != PullPolicy::Always;
+            let matching = active_service
+                .filter(|active_service| keeps_image && active_service.container.image == service.container.image);
+            if let Some(image) = matching.and_then(built_image) {
                 set_image(service, image);
             }
             continue;
@@ -81,8 +82,10 @@ pub(crate) fn assign_built_images(
         let fingerprint = build.fingerprint(&input.context_digest, &architecture, &bases);
         let image = match &input.ticket {
             None if request.build || request.pull => None,
-            None if before.is_some_and(|before| before.built_from.as_ref() == Some(&fingerprint)) => {
-                before.and_then(built_image)
+            None if active_service
+                .is_some_and(|active_service| active_service.built_from.as_ref() == Some(&fingerprint)) =>
+            {
+                active_service.and_then(built_image)
             }
             None => find_image(view, &spec.name, &fingerprint, None),
             Some(_) => {
@@ -93,7 +96,7 @@ pub(crate) fn assign_built_images(
             Some(image) => set_image(service, image),
             None if request.dry_run && input.ticket.is_none() => {
                 match needed.iter_mut().find(|build| build.fingerprint == fingerprint) {
-                    Some(same) => same.services.push(name.to_string()),
+                    Some(matching) => matching.services.push(name.to_string()),
                     None => needed.push(v1::NeededBuild {
                         services: vec![name.to_string()],
                         architecture,
@@ -124,12 +127,12 @@ pub fn find_image(
     fingerprint: &str,
     build: Option<&v1::BuiltImageResponse>,
 ) -> Option<v1::BuiltImageResponse> {
-    let fits = |image: &v1::BuiltImageResponse| !image.digest.is_empty() && image.fingerprint == fingerprint;
+    let has_fingerprint = |image: &v1::BuiltImageResponse| !image.digest.is_empty() && image.fingerprint == fingerprint;
     if build.is_some() {
-        return build.cloned().filter(fits);
+        return build.cloned().filter(has_fingerprint);
     }
     let services = view.active_spec(deployment).into_iter().flat_map(|active| active.services.values());
-    services.filter_map(built_image).find(fits)
+    services.filter_map(built_image).find(has_fingerprint)
 }
 
 /// In Compose, a build tags its image with the service's `image`, so other services with that tag run it too.

@@ -25,7 +25,7 @@ pub(crate) use search::Findings;
 use self::conflicts::{describe, find_conflict, unmatched_message};
 use self::dry_run::after_copies;
 use self::matching::{
-    has_data, is_all_settled, is_settled, may_use_data, unmatched_volumes, volumes_to_copy, without_data,
+    has_data, is_choice_valid, is_choice_valid_for_all, may_use_data, unmatched_volumes, volumes_to_copy, without_data,
 };
 use self::other_names::similar_volumes_warning;
 
@@ -59,9 +59,9 @@ fn check_unresponsive_node(
 ) -> Result<Option<v1::Remark>, UserError> {
     let host = &node.hostname;
     let reported = view.get::<HostPaths>(&node.id.to_string());
-    let had =
+    let has_project =
         |project: &String| reported.is_some_and(|reported| reported.compose_projects.contains(&store_key(project)));
-    let text = match (request.compose_data(), projects(spec, request).into_iter().find(had)) {
+    let text = match (request.compose_data(), candidate_projects(spec, request).into_iter().find(has_project)) {
         (ComposeData::Leave, _) => return Ok(None),
         (ComposeData::Unspecified, None) if spec.volumes.is_empty() => return Ok(None),
         (ComposeData::Unspecified, None) => {
@@ -83,61 +83,61 @@ fn check_unresponsive_node(
 }
 
 /// Returns the names that the Compose project may have had, most likely first.
-fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
+fn candidate_projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     // A typo in the given name must not import another project's data.
     let is_chosen = request.is_compose_project_chosen && !request.compose_project.is_empty();
     if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];
     }
-    let named = &request.compose_project;
-    if named.is_empty() || named == spec.name.as_str() {
+    let requested_name = &request.compose_project;
+    if requested_name.is_empty() || requested_name == spec.name.as_str() {
         return vec![spec.name.to_string()];
     }
-    vec![named.clone(), spec.name.to_string()]
+    vec![requested_name.clone(), spec.name.to_string()]
 }
 
 /// Warns about the spec's volumes that start `empty` after a copy, and the `unmatched` Compose volumes that are not
 /// copied.
-fn uncopied_warning(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
-    let mut facts = Vec::new();
+fn uncopied_warning(empty: &BTreeSet<String>, unmatched: &[ComposeVolume]) -> Option<String> {
+    let mut details = Vec::new();
     if !empty.is_empty() {
-        facts.push(format!(
+        details.push(format!(
             "these volumes have no Compose data to copy and start empty: {}",
             Vec::from_iter(empty.iter().cloned()).join(", ")
         ));
     }
-    if !left.is_empty() {
-        facts.push(format!("these Compose volumes are not copied: {}", describe(left)));
+    if !unmatched.is_empty() {
+        details.push(format!("these Compose volumes are not copied: {}", describe(unmatched)));
     }
-    let text = format!("{}. If this is unexpected, check the project, service and volume names", facts.join("; "));
-    (!facts.is_empty()).then_some(text)
+    let text = format!("{}. If this is unexpected, check the project, service and volume names", details.join("; "));
+    (!details.is_empty()).then_some(text)
 }
 
 /// Rejects Compose volumes outside a token's scope. As with another deployment's volume, the error reveals only that
 /// the name is in use.
 ///
 /// Errors: `permission_denied`.
-fn check_volume_scope(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
-    let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
-    Err(limit.denied_to_add(
+fn check_volume_scope(identity: &str, scope: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
+    let Some(out_of_scope) = volumes.iter().find(|volume| !scope.allows(&volume.project)) else { return Ok(()) };
+    Err(scope.denied_to_add(
         identity,
         "volumes",
-        &format!("volume {}, because that name is already in use", foreign.name),
+        &format!("volume {}, because that name is already in use", out_of_scope.name),
     ))
 }
 
 /// Evaluates a first apply. A volume in the spec is renamed if its name conflicts with a Compose volume.
 fn evaluate(
     view: &View,
-    by: &Requester,
+    requester: &Requester,
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,
     mut findings: Findings,
 ) -> Result<FoundData, UserError> {
     let choice = request.compose_data();
-    let projects = projects(spec, request);
+    let candidate_projects = candidate_projects(spec, request);
     let mut found = FoundData::default();
-    for (_, volume) in &findings.own {
+    for (_, volume) in &findings.project_volumes {
         fixed_names::rename_conflicting(spec, &volume.name);
     }
     if choice == ComposeData::Copy && !request.compose_node.is_empty() {
@@ -146,12 +146,12 @@ fn evaluate(
     for node in &findings.unresponsive {
         found.remarks.extend(check_unresponsive_node(view, spec, request, node)?);
     }
-    let mut volumes = volumes_to_copy(spec, &projects, findings.own.clone());
-    volumes.retain(|volume| choice != ComposeData::Unspecified || !is_settled(view, spec, volume));
-    check_volume_scope(&by.identity, &by.deployments, &volumes)?;
+    let mut volumes = volumes_to_copy(spec, &candidate_projects, findings.project_volumes.clone());
+    volumes.retain(|volume| choice != ComposeData::Unspecified || !is_choice_valid(view, spec, volume));
+    check_volume_scope(&requester.identity, &requester.deployments, &volumes)?;
     found.images = RunningImages::new(spec, std::mem::take(&mut findings.digests), &volumes);
     let decision = match findings.ambiguous_project_message(view, spec, request, &volumes) {
-        Some(question) => Err(question),
+        Some(message) => Err(message),
         None => decide(view, spec, request, &findings, &volumes),
     };
     match decision {
@@ -184,15 +184,16 @@ fn decide(
 ) -> Result<Option<String>, String> {
     let choice = request.compose_data();
     let empty = without_data(view, spec, volumes);
-    let left = unmatched_volumes(spec, &projects(spec, request), findings.own.clone(), volumes);
-    if choice != ComposeData::Leave && volumes.is_empty() && !left.is_empty() && !has_data(view, spec) {
+    let unmatched =
+        unmatched_volumes(spec, &candidate_projects(spec, request), findings.project_volumes.clone(), volumes);
+    if choice != ComposeData::Leave && volumes.is_empty() && !unmatched.is_empty() && !has_data(view, spec) {
         // A service that declares no volumes may still have data, depending on its image.
         if choice == ComposeData::Unspecified && empty.is_empty() {
-            return Ok(Some(unmatched_message(&left)));
+            return Ok(Some(unmatched_message(&unmatched)));
         }
         return Err(format!(
             "{}. To start with empty volumes, apply with `--empty-compose-data`",
-            unmatched_message(&left)
+            unmatched_message(&unmatched)
         ));
     }
     let starts_empty = volumes.is_empty() && !has_data(view, spec);
@@ -200,7 +201,7 @@ fn decide(
     match (find_conflict(view, spec, request, volumes), similar, choice) {
         (Some(text), Some(similar), _) => Err(format!("{text}. Possible matches: {similar}")),
         (Some(text), None, _) => Err(text),
-        (None, _, ComposeData::Copy) => Ok(uncopied_warning(&empty, &left)),
+        (None, _, ComposeData::Copy) => Ok(uncopied_warning(&empty, &unmatched)),
         (None, Some(similar), ComposeData::Unspecified) => Ok(Some(similar_volumes_warning(&similar, request))),
         (None, _, ComposeData::Unspecified | ComposeData::Leave) => Ok(None),
     }
@@ -223,7 +224,7 @@ pub(crate) fn query(
         ));
     }
     let exists = view.version::<Deployment>(spec.name.as_str()).is_some();
-    let is_decided = choice == ComposeData::Unspecified && is_all_settled(view, spec);
+    let is_decided = choice == ComposeData::Unspecified && is_choice_valid_for_all(view, spec);
     // The query waits for an unresponsive node, so it is sent only if the result matters.
     let is_irrelevant = choice != ComposeData::Copy && !may_use_data(spec);
     let is_needed = !exists && !is_decided && !is_irrelevant && view.records_volumes();
@@ -237,7 +238,7 @@ pub(crate) fn query(
 /// choice.
 pub(crate) fn admit(
     view: &View,
-    by: &Requester,
+    requester: &Requester,
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,
     findings: Option<Findings>,
@@ -251,12 +252,12 @@ pub(crate) fn admit(
         let ignores_copy = request.compose_data() == ComposeData::Copy && spec.preview.is_none();
         return Ok(FoundData { remarks: Vec::from_iter(ignores_copy.then(|| warning(text))), ..FoundData::default() });
     };
-    if !by.deployments.is_limited() {
-        return evaluate(view, by, spec, request, findings);
+    if !requester.deployments.is_limited() {
+        return evaluate(view, requester, spec, request, findings);
     }
     // A scoped token must neither learn about nor copy the data of other projects.
     findings.restrict_to_deployment(spec);
     let request =
         v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
-    evaluate(view, by, spec, &request, findings)
+    evaluate(view, requester, spec, &request, findings)
 }

@@ -3,7 +3,7 @@
 //! 1. [`Admission::authorize`] checks the caller's permissions. It comes first, because any later step could reveal something about the
 //!    volumes, networks and images that the spec names.
 //! 2. [`Admission::prepare`] runs the checks that need only the cluster state, and returns the [`Queries`] for everything else.
-//! 3. [`Admission::decide`] takes the resulting [`Facts`], and returns the spec to commit.
+//! 3. [`Admission::decide`] takes the resulting [`QueryResults`], and returns the spec to commit.
 //!
 //! Image tags are resolved afterwards, because only the final spec shows which services get new containers.
 
@@ -38,7 +38,7 @@ pub use volume_names::{check_volume_names, shared_name_remark};
 /// An authorized apply that is not decided yet.
 pub struct Admission {
     view: View,
-    by: Requester,
+    requester: Requester,
     request: v1::ApplyRequest,
     spec: DeploymentSpec,
     remarks: Vec<v1::Remark>,
@@ -62,7 +62,7 @@ pub type NodeResponses<T> = Vec<(Node, Result<T, UserError>)>;
 
 /// The results of [`Queries`].
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct QueryResults {
     /// The files that differ, by project path. `None` if the archives cannot be compared.
     pub changed_files: BTreeMap<String, Option<Vec<String>>>,
     /// The query for Docker Compose's volumes, and the responses.
@@ -97,7 +97,7 @@ impl Admission {
     /// Parses the manifests, confines a preview, and checks that the caller may use everything that the spec names.
     pub fn authorize(
         view: View,
-        by: Requester,
+        requester: Requester,
         request: v1::ApplyRequest,
         limits: &ManifestLimits,
     ) -> Result<Self, UserError> {
@@ -107,15 +107,17 @@ impl Admission {
         }
         let Resolved { mut spec, mut remarks } = resolve(&request, limits)?;
         if request.is_preview {
-            by.deployments.check(&by.identity, spec.name.as_str())?;
-            let note = |loss| UserError::new(ErrorCode::ValidationFailed, format!("in this preview, {loss}"));
-            let losses = confine_preview(&view, &mut spec, request.ttl_ms)?;
-            remarks.extend(losses.into_iter().map(|loss| remark_to_wire(Severity::Note, note(loss))));
+            requester.deployments.check(&requester.identity, spec.name.as_str())?;
+            let note =
+                |restriction| UserError::new(ErrorCode::ValidationFailed, format!("in this preview, {restriction}"));
+            let restrictions = confine_preview(&view, &mut spec, request.ttl_ms)?;
+            remarks
+                .extend(restrictions.into_iter().map(|restriction| remark_to_wire(Severity::Note, note(restriction))));
         }
-        remarks.extend(compose_data::apply_volume_renames(&view, &mut spec, &by.deployments));
-        authorize_scope(&view, &spec, &by)?;
-        authorize_image_names(&view, &spec, &by)?;
-        Ok(Admission { view, by, request, spec, remarks })
+        remarks.extend(compose_data::apply_volume_renames(&view, &mut spec, &requester.deployments));
+        authorize_scope(&view, &spec, &requester)?;
+        authorize_image_names(&view, &spec, &requester)?;
+        Ok(Admission { view, requester, request, spec, remarks })
     }
 
     /// Returns the spec in its current, possibly incomplete state.
@@ -135,7 +137,7 @@ impl Admission {
         &mut self,
         decrypt_active: impl FnOnce() -> Result<Option<DeploymentSpec>, UserError>,
     ) -> Result<Queries, UserError> {
-        let Admission { view, by, request, spec, remarks } = self;
+        let Admission { view, requester, request, spec, remarks } = self;
         let seeds = project_files::add_to_spec(view, spec, request, decrypt_active)?;
         remarks.extend(seeds.remarks);
         protect_used_paths(view, spec);
@@ -143,7 +145,7 @@ impl Admission {
         if request.is_second {
             other_deployments::reject_shared_data(view, spec)?;
         } else if request.compose_data() == v1::ComposeData::Unspecified && !request.is_preview {
-            remarks.extend(other_deployments::rename_remarks(&view.scoped_to(&by.deployments), spec));
+            remarks.extend(other_deployments::rename_remarks(&view.scoped_to(&requester.deployments), spec));
         }
         Ok(Queries {
             seeds: seeds.conflicts,
@@ -154,11 +156,11 @@ impl Admission {
     }
 
     /// Admits or rejects the apply.
-    pub fn decide(self, facts: Facts) -> Result<Admitted, UserError> {
-        let Admission { view, by, request, mut spec, mut remarks } = self;
-        seeds::reject_changed(&facts.changed_files)?;
-        let findings = facts.compose_volumes.map(|(query, responses)| compose_data::Findings::new(query, responses));
-        let compose = compose_data::admit(&view, &by, &mut spec, &request, findings)?;
+    pub fn decide(self, results: QueryResults) -> Result<Admitted, UserError> {
+        let Admission { view, requester, request, mut spec, mut remarks } = self;
+        seeds::reject_changed(&results.changed_files)?;
+        let findings = results.compose_volumes.map(|(query, responses)| compose_data::Findings::new(query, responses));
+        let compose = compose_data::admit(&view, &requester, &mut spec, &request, findings)?;
         remarks.extend(compose.remarks);
         // Check the volume names only here: `compose_data::admit` renames a volume that has the name of a Docker
         // Compose volume.
@@ -167,8 +169,8 @@ impl Admission {
             check_split_database(&view, &spec)?;
         }
         Ok(Admitted {
-            needed_builds: builds::assign_built_images(&view, &mut spec, &request, &facts.builds)?,
-            nodes_without_data: previews::nodes_without_data(&view, &spec, facts.volumes)?,
+            needed_builds: builds::assign_built_images(&view, &mut spec, &request, &results.builds)?,
+            nodes_without_data: previews::nodes_without_data(&view, &spec, results.volumes)?,
             compose_volumes: compose.volumes,
             view_after_copies: compose.after_copies,
             running_images: compose.images,

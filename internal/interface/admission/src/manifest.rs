@@ -80,19 +80,19 @@ fn reject_redacted(spec: &DeploymentSpec) -> Result<(), UserError> {
 }
 
 fn check_replicas(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
-    let wanted: u64 = spec.services.values().map(|service| u64::from(service.replicas)).sum();
-    if wanted <= limit {
+    let requested: u64 = spec.services.values().map(|service| u64::from(service.replicas)).sum();
+    if requested <= limit {
         return Ok(());
     }
     Err(UserError::new(
         ErrorCode::RequestTooLarge,
         format!(
-            "deployment {} requests {wanted} replicas, which exceeds the limit of {limit} per deployment",
+            "deployment {} requests {requested} replicas, which exceeds the limit of {limit} per deployment",
             spec.name
         ),
     )
     .with("limit", limit)
-    .with("size", wanted)
+    .with("size", requested)
     .with("unit", "replicas"))
 }
 

@@ -18,7 +18,7 @@ struct WrittenData {
     pattern: String,
 }
 
-fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
+fn written_data(spec: &DeploymentSpec) -> Vec<WrittenData> {
     let mut data = Vec::new();
     for (name, service) in &spec.services {
         // A job that is based on a service uses that service's data.
@@ -40,7 +40,7 @@ fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
 /// every deployment.
 fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> String {
     let marker = |placeholder: Placeholder| format!("<{placeholder:?}>");
-    Placeholder::fill(text, |placeholder| match placeholder {
+    Placeholder::expand(text, |placeholder| match placeholder {
         Placeholder::Deployment => deployment.to_string(),
         Placeholder::Service => service.to_string(),
         Placeholder::Id => format!("{deployment}-{service}-{}", marker(Placeholder::Index)),
@@ -52,12 +52,14 @@ fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> St
 ///
 /// Errors: `name_conflict`.
 pub(crate) fn reject_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    let own = written(spec);
+    let spec_data = written_data(spec);
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
     for other in others.filter_map(|other| view.active_spec(&other.name)) {
-        let theirs = written(other);
-        let is_shared = |own: &&WrittenData| theirs.iter().any(|their| paths_overlap(&own.pattern, &their.pattern));
-        if let Some(WrittenData { name: data, .. }) = own.iter().find(is_shared) {
+        let other_data = written_data(other);
+        let is_shared = |spec_data: &&WrittenData| {
+            other_data.iter().any(|other_item| paths_overlap(&spec_data.pattern, &other_item.pattern))
+        };
+        if let Some(WrittenData { name: data, .. }) = spec_data.iter().find(is_shared) {
             let name = &spec.name;
             let owner = &other.name;
             let text = format!(
@@ -87,11 +89,11 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     let starts_empty =
         |key: &jaco_types::VolumeName| !view.copies_of(&spec.engine_volume(key)).any(|copy| copy.is_written);
     let has_counterpart = |copy: &&VolumeCopy| {
-        let mounts_it = |service: &ServiceSpec| {
+        let mounts_counterpart = |service: &ServiceSpec| {
             let mut keys = service.container.volumes();
             copy.owner().is_some() || keys.any(|key| spec.volume_source(key) == copy.source && starts_empty(key))
         };
-        copy.writers.iter().any(|writer| spec.services.get(&writer.service).is_some_and(mounts_it))
+        copy.writers.iter().any(|writer| spec.services.get(&writer.service).is_some_and(mounts_counterpart))
     };
     by_deployment.retain(|other, _| view.preview(other).is_none());
     by_deployment.retain(|other, copies| **other != spec.name && copies.iter().all(has_counterpart));
@@ -122,21 +124,22 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
 fn serves_other_routes(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
     let is_stopped = other.services.values().all(|service| service.stopped.is_some());
     let both_have_routes = !other.routes.is_empty() && !new.routes.is_empty();
-    let is_shared =
-        |route: &RouteSpec| other.routes.iter().any(|their| their.domain == route.domain && their.path == route.path);
+    let is_shared = |route: &RouteSpec| {
+        other.routes.iter().any(|other_item| other_item.domain == route.domain && other_item.path == route.path)
+    };
     !is_stopped && both_have_routes && !new.routes.iter().any(is_shared)
 }
 
 /// Returns whether each spec has a service that the other lacks. If only one does, the service may have been added or
 /// removed along with the rename.
 fn is_another_project(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
-    has_own_service(other, new) && has_own_service(new, other)
+    has_unique_service(other, new) && has_unique_service(new, other)
 }
 
 /// Returns whether `spec` has a service whose name and image both do not occur in `other`.
-fn has_own_service(spec: &DeploymentSpec, other: &DeploymentSpec) -> bool {
+fn has_unique_service(spec: &DeploymentSpec, other: &DeploymentSpec) -> bool {
     spec.services.iter().any(|(name, service)| {
-        let has_image = other.services.values().any(|their| repository(their) == repository(service));
+        let has_image = other.services.values().any(|other_item| repository(other_item) == repository(service));
         !other.services.contains_key(name) && !has_image
     })
 }

@@ -23,11 +23,11 @@ pub(crate) fn nodes_without_data(
 ) -> Result<BTreeSet<NodeId>, UserError> {
     let name = &spec.name;
     let mut nodes = BTreeSet::new();
-    for (node, answer) in volumes {
+    for (node, response) in volumes {
         // A node that is down must not block the previews of all pull requests. It checks for leftover volumes itself
         // when it returns.
-        let Ok(listed) = answer else { continue };
-        let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
+        let Ok(listed) = response else { continue };
+        let Some(leftover) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
             nodes.insert(node.id);
             continue;
         };
@@ -36,7 +36,7 @@ pub(crate) fn nodes_without_data(
             let text = format!(
                 "an earlier deployment named {name} left the volume {} on {}; remove it with `jaco volume remove`, \
                  or choose a different --preview label",
-                left.engine_name, node.hostname
+                leftover.engine_name, node.hostname
             );
             return Err(UserError::new(ErrorCode::Conflict, text));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_controlplane::{check_projects_level, data_nodes, fill_secrets};
-use jaco_manifest::project_paths::{Existing, Found, bind};
+use jaco_manifest::project_paths::{ExistingVolumes, PathContent, bind};
 use jaco_proto::v1::{self, project_path::Found as Sent};
 use jaco_state::View;
 use jaco_types::{
@@ -39,34 +39,34 @@ pub(crate) fn add_to_spec(
     Ok(seeds)
 }
 
-fn paths(request: &v1::ApplyRequest) -> Result<BTreeMap<String, Found>, UserError> {
+fn paths(request: &v1::ApplyRequest) -> Result<BTreeMap<String, PathContent>, UserError> {
     let sent = request.paths.iter().filter_map(|(path, sent)| Some((path, sent.found.clone()?)));
     sent.map(|(path, sent)| Ok((path.clone(), found(sent)?))).collect()
 }
 
-fn found(sent: Sent) -> Result<Found, UserError> {
+fn found(sent: Sent) -> Result<PathContent, UserError> {
     Ok(match sent {
-        Sent::File(blob) => Found::Files(ProjectContent::File(BlobId::new(blob)?)),
-        Sent::Directory(blob) => Found::Files(ProjectContent::Directory(BlobId::new(blob)?)),
-        Sent::Seed(blob) | Sent::KeptSeed(blob) => Found::Seed(BlobId::new(blob)?),
-        Sent::Nothing(_) => Found::Nothing,
-        Sent::LiveData(why) => Found::LiveData(why),
-        Sent::CopiedData(blob) => Found::CopiedData(BlobId::new(blob)?),
-        Sent::EmptiedData(_) => Found::EmptiedData,
+        Sent::File(blob) => PathContent::Files(ProjectContent::File(BlobId::new(blob)?)),
+        Sent::Directory(blob) => PathContent::Files(ProjectContent::Directory(BlobId::new(blob)?)),
+        Sent::Seed(blob) | Sent::KeptSeed(blob) => PathContent::Seed(BlobId::new(blob)?),
+        Sent::Nothing(_) => PathContent::Empty,
+        Sent::LiveData(reason) => PathContent::LiveData(reason),
+        Sent::CopiedData(blob) => PathContent::CopiedData(BlobId::new(blob)?),
+        Sent::EmptiedData(_) => PathContent::EmptiedData,
     })
 }
 
-fn sent_blob(found: &Found) -> Option<&BlobId> {
+fn sent_blob(found: &PathContent) -> Option<&BlobId> {
     match found {
-        Found::Files(content) => Some(content.blob()),
-        Found::Seed(blob) | Found::CopiedData(blob) => Some(blob),
-        Found::Reseed(reseed) => reseed.seed.as_ref(),
-        Found::Nothing | Found::LiveData(_) | Found::EmptiedData => None,
+        PathContent::Files(content) => Some(content.blob()),
+        PathContent::Seed(blob) | PathContent::CopiedData(blob) => Some(blob),
+        PathContent::Reseed(reseed) => reseed.seed.as_ref(),
+        PathContent::Empty | PathContent::LiveData(_) | PathContent::EmptiedData => None,
     }
 }
 
-fn existing<'a>(view: &'a View, deployment: &DeploymentName) -> Existing<'a> {
-    let mut existing = Existing::default();
+fn existing<'a>(view: &'a View, deployment: &DeploymentName) -> ExistingVolumes<'a> {
+    let mut existing = ExistingVolumes::default();
     let has_started = |desired: &&ReplicaDesired| {
         let observed = view
             .get::<ReplicaObserved>(desired.id.as_str())

@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use jaco_manifest::project_paths::{Existing, Found, Reseed, SeedChoice, volume_key};
+use jaco_manifest::project_paths::{ExistingVolumes, PathContent, Reseed, SeedChoice, volume_key};
 use jaco_proto::v1::{self, project_path::Found as Sent};
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volume_name};
@@ -34,7 +34,7 @@ impl SeededVolume {
     fn of(
         view: &View,
         deployment: &DeploymentName,
-        existing: &Existing<'_>,
+        existing: &ExistingVolumes<'_>,
         path: &str,
     ) -> Result<Option<Self>, UserError> {
         let key = volume_key(path)?;
@@ -46,7 +46,7 @@ impl SeededVolume {
         let active = Reseed {
             seed: seeded.and_then(|container| container.seeds.get(&key)).cloned(),
             choice: seeded.and_then(|container| container.seed_choices.get(&key)).copied(),
-            declined: existing.volumes.get(path).and_then(|known| known.declined_seed.clone()),
+            declined: existing.volumes.get(path).and_then(|volume_state| volume_state.declined_seed.clone()),
         };
         let is_written = newest.is_some() || existing.started.contains(path);
         if !is_written && seeded.is_none() {
@@ -104,7 +104,7 @@ fn without_choice(reseed: Reseed) -> Reseed {
     Reseed { seed, choice: None, declined: reseed.declined }
 }
 
-fn flag(path: &v1::ProjectPath) -> Option<SeedChoice> {
+fn requested_choice(path: &v1::ProjectPath) -> Option<SeedChoice> {
     if matches!(path.found, Some(Sent::KeptSeed(_))) {
         Some(SeedChoice::Keep)
     } else {
@@ -116,8 +116,8 @@ fn flag(path: &v1::ProjectPath) -> Option<SeedChoice> {
 fn choice_message(path: &str, changed: Option<&[String]>) -> String {
     let files = match changed.map(|paths| paths.split_at(paths.len().min(MAX_LISTED_FILES))) {
         None => String::new(),
-        Some((named, [])) => format!(" ({})", named.join(", ")),
-        Some((named, others)) => format!(" ({} and {} more)", named.join(", "), others.len()),
+        Some((listed, [])) => format!(" ({})", listed.join(", ")),
+        Some((listed, unlisted)) => format!(" ({} and {} more)", listed.join(", "), unlisted.len()),
     };
     format!(
         "{path}: containers write to this volume, and your files have changed since the last upload{files}; apply \
@@ -154,8 +154,8 @@ pub(crate) fn check_seeds(
     view: &View,
     deployment: &DeploymentName,
     request: &v1::ApplyRequest,
-    existing: &Existing<'_>,
-    found: &mut BTreeMap<String, Found>,
+    existing: &ExistingVolumes<'_>,
+    found: &mut BTreeMap<String, PathContent>,
 ) -> Result<Seeds, UserError> {
     let configured = jaco_manifest::seed_choices(&request.jaco_yaml);
     let unknown = configured.keys().filter(|path| !found.contains_key(*path));
@@ -163,8 +163,8 @@ pub(crate) fn check_seeds(
         Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` lists {path}, but no service mounts it"))));
     let mut conflicts = BTreeMap::new();
     for (path, found) in found {
-        let Found::Seed(sent) = found.clone() else { continue };
-        let choice = request.paths.get(path).and_then(flag).or(configured.get(path).copied());
+        let PathContent::Seed(sent) = found.clone() else { continue };
+        let choice = request.paths.get(path).and_then(requested_choice).or(configured.get(path).copied());
         if existing.volumes.get(path.as_str()).is_some_and(|volume| volume.is_live_data) {
             if choice == Some(SeedChoice::Merge) {
                 let text =
@@ -173,19 +173,20 @@ pub(crate) fn check_seeds(
             }
             continue;
         }
-        let Some(known) = SeededVolume::of(view, deployment, existing, path)? else { continue };
-        let reseed = match known.decide(&sent, choice) {
+        let Some(volume_state) = SeededVolume::of(view, deployment, existing, path)? else { continue };
+        let reseed = match volume_state.decide(&sent, choice) {
             Some(reseed) => reseed,
             None if request.dry_run => {
                 remarks.push(warning(path, choice_message(path, None)));
                 continue;
             }
             None => {
-                conflicts.insert(path.clone(), SeedConflict { old: known.last_sent().cloned(), new: sent.clone() });
-                known.unchanged(&sent)
+                conflicts
+                    .insert(path.clone(), SeedConflict { old: volume_state.last_sent().cloned(), new: sent.clone() });
+                volume_state.unchanged(&sent)
             }
         };
-        *found = Found::Reseed(if view.records_volumes() { reseed } else { without_choice(reseed) });
+        *found = PathContent::Reseed(if view.records_volumes() { reseed } else { without_choice(reseed) });
     }
     Ok(Seeds { remarks, conflicts })
 }

@@ -41,7 +41,7 @@ fn the_same_apply_is_admitted_or_rejected_by_what_the_nodes_report() {
         let node = admission.view.list::<Node>().next().unwrap().clone();
         let responses = vec![(node, Ok(v1::ComposeVolumesResponse { volumes, ..Default::default() }))];
         let compose_volumes = Some((queries.compose_volumes.unwrap(), responses));
-        admission.decide(Facts { compose_volumes, ..Facts::default() })
+        admission.decide(QueryResults { compose_volumes, ..QueryResults::default() })
     };
     assert_eq!(decide(Vec::new()).unwrap().spec.services.len(), 1);
     let volume = v1::ComposeVolume {

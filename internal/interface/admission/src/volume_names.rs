@@ -37,18 +37,18 @@ pub fn check_volume_names(view: &View, spec: &DeploymentSpec) -> Result<(), User
 }
 
 /// Returns the warning for a spec that keeps a volume name that another deployment uses. Only the first name is
-/// reported, because each replica may have one. The other deployment is named only if it is in `known`, the view
+/// reported, because each replica may have one. The other deployment is named only if it is in `scoped_view`, the view
 /// restricted to the caller's scope.
-pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
+pub fn shared_name_remark(view: &View, scoped_view: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
     let (name, other) = shared_names(view, spec).pop_first()?;
-    let is_known = known.get::<Deployment>(other.as_str()).is_some();
-    let owner = if is_known { format!("deployment {other}") } else { "another deployment".to_owned() };
+    let is_in_scope = scoped_view.get::<Deployment>(other.as_str()).is_some();
+    let owner = if is_in_scope { format!("deployment {other}") } else { "another deployment".to_owned() };
     let text = format!(
         "after placeholder expansion, {owner} also has a volume named {name}; on a node where one deployment has \
          created that volume, the other's replica cannot start until you rename one of the volumes"
     );
     let mut warning = UserError::new(ErrorCode::NameConflict, text);
-    if is_known {
+    if is_in_scope {
         warning = warning.with("deployment", other);
     }
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
@@ -57,14 +57,15 @@ pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> O
 /// Returns the volume names that a spec shares with other deployments, each with one of those deployments.
 fn shared_names<'a>(view: &'a View, spec: &DeploymentSpec) -> BTreeMap<String, &'a DeploymentName> {
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
-    let foreign = Vec::from_iter(others.filter_map(|other| view.active_spec(&other.name)).flat_map(Volume::all_of));
+    let other_volumes =
+        Vec::from_iter(others.filter_map(|other| view.active_spec(&other.name)).flat_map(ClaimedVolume::all_of));
     let mut shared = BTreeMap::new();
-    for own in Volume::all_of(spec) {
-        let similar = Vec::from_iter(foreign.iter().filter(|other| own.is_similar_to(other)));
+    for volume in ClaimedVolume::all_of(spec) {
+        let similar = Vec::from_iter(other_volumes.iter().filter(|other| volume.is_similar_to(other)));
         if similar.is_empty() {
             continue;
         }
-        let names = own.names(view);
+        let names = volume.names(view);
         for other in similar {
             let common = other.names(view).into_iter().filter(|name| names.contains(name));
             shared.extend(common.map(|name| (name, &other.spec.name)));
@@ -74,22 +75,22 @@ fn shared_names<'a>(view: &'a View, spec: &DeploymentSpec) -> BTreeMap<String, &
 }
 
 /// A volume that a deployment claims.
-struct Volume<'a> {
+struct ClaimedVolume<'a> {
     spec: &'a DeploymentSpec,
     key: &'a VolumeName,
     /// The key of its claim.
     pattern: String,
 }
 
-impl<'a> Volume<'a> {
+impl<'a> ClaimedVolume<'a> {
     fn all_of(spec: &'a DeploymentSpec) -> Vec<Self> {
         let claimed = spec.volumes.iter().filter(|(_, volume)| !volume.external);
-        claimed.map(|(key, _)| Volume { spec, key, pattern: spec.volume_pattern(key) }).collect()
+        claimed.map(|(key, _)| ClaimedVolume { spec, key, pattern: spec.volume_pattern(key) }).collect()
     }
 
     /// Returns whether the expanded names of the two volumes must be compared. Claims handle identical patterns, and
     /// most other patterns have different prefixes.
-    fn is_similar_to(&self, other: &Volume<'_>) -> bool {
+    fn is_similar_to(&self, other: &ClaimedVolume<'_>) -> bool {
         let has_placeholders = Placeholder::is_in(&self.pattern) || Placeholder::is_in(&other.pattern);
         if !has_placeholders || self.pattern == other.pattern {
             return false;
@@ -121,7 +122,7 @@ impl<'a> Volume<'a> {
     fn names_in_service(&self, view: &View, name: &ServiceName, service: &ServiceSpec) -> Vec<String> {
         let text = self.spec.engine_volume(self.key);
         let filled = |index: &ReplicaIndex, host: &str| {
-            Placeholder::fill(&text, |placeholder| placeholder.value_in_name(&self.spec.name, name, index, host))
+            Placeholder::expand(&text, |placeholder| placeholder.value_in_name(&self.spec.name, name, index, host))
         };
         // A stopped service keeps its volumes.
         let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
@@ -133,10 +134,10 @@ impl<'a> Volume<'a> {
         let has_host = Placeholder::find(&text).any(|(_, placeholder)| placeholder == Placeholder::Node);
         let hosts: Vec<&str> = if has_host { hosts.into_iter().map(Hostname::as_str).collect() } else { vec![""] };
         // A job or one-off container uses the first replica's volume, even if the service has no replicas.
-        let numbers = if Placeholder::is_numbered(&text) { replicas.max(1) } else { 1 };
+        let replica_count = if Placeholder::varies_by_replica(&text) { replicas.max(1) } else { 1 };
         let mut names = Vec::new();
         for host in hosts {
-            names.extend((0..numbers).map(|number| filled(&ReplicaIndex::Index(number), host)));
+            names.extend((0..replica_count).map(|number| filled(&ReplicaIndex::Index(number), host)));
         }
         names
     }

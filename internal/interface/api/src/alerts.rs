@@ -65,7 +65,7 @@ impl Alerts for Api {
     async fn test(&self, request: Request<v1::TestAlertsRequest>) -> RpcResult<v1::TestAlertsResponse> {
         let caller = operator(&request)?;
         respond(async {
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             self.parts().alerts()?.test(&view, &request.get_ref().name, &caller.name).await
         })
         .await
@@ -77,10 +77,10 @@ impl Alerts for Api {
             let request = request.into_inner();
             let subject = if request.subject.is_empty() { AlertSilence::ALL.to_owned() } else { request.subject };
             let command =
-                Command::Silence { subject: subject.clone(), length: Duration::from_millis(request.length_ms) };
+                Command::Silence { subject: subject.clone(), duration: Duration::from_millis(request.length_ms) };
             let silences = self.change_alerts(command, &caller, request.request_id).await?.silences;
-            let in_force = silences.into_iter().find(|silence| silence.subject == subject);
-            Ok(in_force.unwrap_or(v1::AlertSilence { subject, ..Default::default() }))
+            let active = silences.into_iter().find(|silence| silence.subject == subject);
+            Ok(active.unwrap_or(v1::AlertSilence { subject, ..Default::default() }))
         })
         .await
     }

@@ -4,9 +4,9 @@
 use std::io::BufReader;
 
 use jaco_admission::{
-    Admission, Admitted, Facts, ManifestLimits, NodeResponses, Queries, SeedConflict, shared_name_remark,
+    Admission, Admitted, ManifestLimits, NodeResponses, Queries, QueryResults, SeedConflict, shared_name_remark,
 };
-use jaco_controlplane::{Applied, ApplyCommand, Deployments, Pinning, authorize_unpinned_images};
+use jaco_controlplane::{Applied, ApplyCommand, Deployments, PinMode, authorize_unpinned_images};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Node, UserError};
@@ -24,15 +24,15 @@ impl Api {
         caller: &Identity,
         request: v1::ApplyRequest,
     ) -> Result<v1::ApplyResponse, UserError> {
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         let (admission, queries) = {
             let (view, caller) = (view.clone(), caller.clone());
             self.offload(move |api| api.authorize_apply(&view, &caller, request)).await?
         };
-        let facts = self.gather_facts(&view, &admission.spec().name, queries).await?;
-        let mut admitted = admission.decide(facts)?;
+        let results = self.run_queries(&view, &admission.spec().name, queries).await?;
+        let mut admitted = admission.decide(results)?;
 
-        let pinning = if admitted.request.pull { Pinning::Pull } else { Pinning::Apply };
+        let pinning = if admitted.request.pull { PinMode::Pull } else { PinMode::Apply };
         let pinned = self.pin_images(&view, &mut admitted.spec, pinning, &admitted.running_images).await?;
         authorize_unpinned_images(&view, &admitted.spec, &caller.requester(), &pinned.lookups)?;
         admitted.remarks.extend(pinned.remarks);
@@ -67,21 +67,26 @@ impl Api {
         Ok((admission, queries))
     }
 
-    async fn gather_facts(&self, view: &View, name: &DeploymentName, queries: Queries) -> Result<Facts, UserError> {
-        let mut facts = Facts::default();
+    async fn run_queries(
+        &self,
+        view: &View,
+        name: &DeploymentName,
+        queries: Queries,
+    ) -> Result<QueryResults, UserError> {
+        let mut results = QueryResults::default();
         for (path, conflict) in queries.seeds {
-            facts.changed_files.insert(path, self.changed_files(&conflict).await);
+            results.changed_files.insert(path, self.changed_files(&conflict).await);
         }
         if let Some(query) = queries.compose_volumes {
-            facts.compose_volumes = Some((query.clone(), owned(self.call_all_nodes(view, query).await)));
+            results.compose_volumes = Some((query.clone(), with_owned_nodes(self.call_all_nodes(view, query).await)));
         }
         for (service, ticket) in queries.builds {
-            facts.builds.insert(service, self.build_result(name, &ticket).await?);
+            results.builds.insert(service, self.build_result(name, &ticket).await?);
         }
         if queries.lists_volumes {
-            facts.volumes = owned(self.call_all_nodes(view, v1::ListRequest {}).await);
+            results.volumes = with_owned_nodes(self.call_all_nodes(view, v1::ListRequest {}).await);
         }
-        Ok(facts)
+        Ok(results)
     }
 
     /// Returns `None` if the archives cannot be compared. A deleted deployment's archive is removed after a day.
@@ -113,7 +118,7 @@ impl Api {
             spec,
             jaco_yaml: request.jaco_yaml,
             compose_yaml: request.compose_yaml,
-            by: caller.requester(),
+            requester: caller.requester(),
             request_id: request_id(request.request_id)?,
             nodes_without_data: admitted.nodes_without_data,
         };
@@ -158,18 +163,18 @@ impl Api {
     }
 }
 
-/// Returns the warnings and notes for a final spec. Those that may name other deployments are built from `known`, the
+/// Returns the warnings and notes for a final spec. Those that may name other deployments are built from `scoped_view`, the
 /// view restricted to the caller's scope.
-fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+fn remarks_on_spec(view: &View, scoped_view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let mut remarks = Vec::new();
     remarks.extend(render::pool_remark(view));
     remarks.extend(render::certificate_remarks(view, spec));
     remarks.extend(render::host_port_remarks(spec));
-    remarks.extend(render::left_data_remarks(known, spec));
-    remarks.extend(render::unmounted_data_remarks(known, spec));
-    remarks.extend(render::shared_data_remarks(known, spec));
-    remarks.extend(render::scaling_remarks(known, spec));
-    remarks.extend(shared_name_remark(view, known, spec));
+    remarks.extend(render::left_data_remarks(scoped_view, spec));
+    remarks.extend(render::unmounted_data_remarks(scoped_view, spec));
+    remarks.extend(render::shared_data_remarks(scoped_view, spec));
+    remarks.extend(render::scaling_remarks(scoped_view, spec));
+    remarks.extend(shared_name_remark(view, scoped_view, spec));
     remarks
 }
 
@@ -196,6 +201,6 @@ pub(crate) fn apply_response(applied: &Applied, diff: v1::Diff, remarks: Vec<v1:
     }
 }
 
-fn owned<T>(responses: Vec<(&Node, Result<T, UserError>)>) -> NodeResponses<T> {
+fn with_owned_nodes<T>(responses: Vec<(&Node, Result<T, UserError>)>) -> NodeResponses<T> {
     responses.into_iter().map(|(node, response)| (node.clone(), response)).collect()
 }

@@ -98,24 +98,24 @@ impl Selection {
 
     /// Returns one message with the matching events, and whether more events remain.
     fn take<'a>(&mut self, events: impl Iterator<Item = &'a AuditRecord>) -> (v1::AuditQueryResponse, bool) {
-        let mut wanted = Vec::new();
-        let mut more = false;
+        let mut matching = Vec::new();
+        let mut has_more = false;
         for event in events {
             let position = (event.raft_index, event.sequence);
             if self.reached.is_some_and(|reached| position <= reached) {
                 continue;
             }
-            if wanted.len() >= MAX_EVENTS_PER_MESSAGE {
-                more = true;
+            if matching.len() >= MAX_EVENTS_PER_MESSAGE {
+                has_more = true;
                 break;
             }
             self.reached = Some(position);
             if self.matches(event) {
-                wanted.push(wire_event(event));
+                matching.push(wire_event(event));
             }
         }
         let reached = self.reached.map(|(raft_index, sequence)| v1::AuditPosition { raft_index, sequence });
-        (v1::AuditQueryResponse { events: wanted, reached }, more)
+        (v1::AuditQueryResponse { events: matching, reached }, has_more)
     }
 }
 
@@ -146,8 +146,8 @@ impl Reader {
     async fn next(&mut self) -> Option<v1::AuditQueryResponse> {
         loop {
             if let Some(view) = self.view.take() {
-                let (message, more) = self.selection.page(&view);
-                if more {
+                let (message, has_more) = self.selection.page(&view);
+                if has_more {
                     self.view = Some(view);
                 } else {
                     // The `since` filter does not apply to new events.
@@ -159,8 +159,8 @@ impl Reader {
                 Event::Snapshot(view) => self.view = Some(view),
                 Event::Batch(batch) if batch.audit.is_empty() => {}
                 Event::Batch(batch) => {
-                    let (message, more) = self.selection.take(batch.audit.iter().map(AsRef::as_ref));
-                    if more {
+                    let (message, has_more) = self.selection.take(batch.audit.iter().map(AsRef::as_ref));
+                    if has_more {
                         // One transaction had more events than fit in a message, so read the rest from the log.
                         self.view = Some(self.store.view());
                     }

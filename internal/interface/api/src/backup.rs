@@ -38,7 +38,7 @@ impl Api {
                 format!("this node is already running {limit} backups; wait for one to finish, or use another node");
             over_limit(text, limit, "backups")
         })?;
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         let leader = self.parts().consensus.status().leader.and_then(|id| view.get::<Node>(&id.to_string()));
         let origin = BackupOrigin {
             version: self.parts().version.clone(),
@@ -48,7 +48,7 @@ impl Api {
         let (responses, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let store = self.parts().store.clone();
         let keyring =
-            self.parts().enrollment.as_ref().map(|enrolment| enrolment.encryption().keyring(&view)).transpose()?;
+            self.parts().enrollment.as_ref().map(|enrollment| enrollment.encryption().keyring(&view)).transpose()?;
         let backup = Backup {
             store,
             blobs: self.parts().blobs.clone().zip(keyring),
@@ -92,13 +92,13 @@ impl Backup {
         })
         .await;
         let failed = |reason: &dyn std::fmt::Display| UserError::internal("cannot create the backup", reason);
-        let last = match written {
+        let final_message = match written {
             Ok(Ok(summary)) => self.record(summary).await,
             Ok(Err(error)) => Err(failed(&error)),
             Err(error) => Err(failed(&error)),
         };
         // Fails only if the client has disconnected, which is not an error.
-        let _ = self.responses.send(last.map_err(|error| to_status(&error))).await;
+        let _ = self.responses.send(final_message.map_err(|error| to_status(&error))).await;
     }
 
     async fn record(&self, summary: BackupSummary) -> Result<v1::BackupResponse, UserError> {

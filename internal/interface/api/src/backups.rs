@@ -17,11 +17,11 @@ type Events = ResponseStream<v1::BackupEvent>;
 
 /// Holds the permits until the stream ends. Each call may start helper containers, so it counts as an exec session.
 fn hold_permits(events: Responses<v1::BackupEvent>, permits: Permits) -> Events {
-    let held = move |error| {
-        let _held_until_the_end = &permits;
+    let map_error = move |error| {
+        let _keep_permits = &permits;
         to_status(&error)
     };
-    events.map_err(held).boxed()
+    events.map_err(map_error).boxed()
 }
 
 #[tonic::async_trait]
@@ -85,7 +85,7 @@ impl backups_server::Backups for Api {
     async fn restore(&self, request: Request<v1::RestoreBackupRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         respond(async {
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let backups = self.parts().backups()?;
             let permits = self.take_permits(&caller)?;
             let listed = self.list_copies(&view).await;

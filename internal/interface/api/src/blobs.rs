@@ -32,9 +32,9 @@ impl blobs_server::Blobs for Api {
         let caller = operator(&request)?;
         respond(async {
             let view = self.view()?;
-            let (own, mut lacking): (Vec<_>, Vec<_>) =
+            let (permitted, mut lacking): (Vec<_>, Vec<_>) =
                 blob_ids(request.into_inner())?.into_iter().partition(|blob| self.may_use_blob(&view, &caller, blob));
-            lacking.extend(self.parts().blobs()?.missing(&own).await?);
+            lacking.extend(self.parts().blobs()?.missing(&permitted).await?);
             Ok(v1::BlobList { blobs: lacking.into_iter().map(String::from).collect() })
         })
         .await

@@ -65,11 +65,12 @@ impl Api {
         } else {
             let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
             let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request };
-            let further = messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
-            open_node_stream(&*self.parts().other_nodes, node, stream::iter([first]).chain(further).boxed()).await?
+            let remaining =
+                messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
+            open_node_stream(&*self.parts().other_nodes, node, stream::iter([first]).chain(remaining).boxed()).await?
         };
         Ok(Box::pin(events.map(move |event| {
-            let _held_until_the_end = &permits;
+            let _keep_permits = &permits;
             event
         })))
     }
@@ -90,9 +91,9 @@ impl Api {
     /// Authorizes a build. Returns the view used for the check, and the job without registry credentials and base image
     /// references.
     async fn authorize_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
-        let view = self.current_view().await?;
-        let by = requester(&view, identity)?;
-        by.deployments.check(identity, &start.deployment)?;
+        let view = self.linearizable_view().await?;
+        let build_requester = requester(&view, identity)?;
+        build_requester.deployments.check(identity, &start.deployment)?;
         check_feature_level(&view)?;
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
         let request = v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() };
@@ -108,10 +109,10 @@ impl Api {
         }
         let (name, service) = spec.services.get_key_value(start.service.as_str()).ok_or_else(unknown)?;
         let build = service.build.clone().ok_or_else(unknown)?;
-        if let Some(obstacle) = &build.deferred_error {
-            return Err(UserError::new(ErrorCode::ValidationFailed, obstacle));
+        if let Some(reason) = &build.deferred_error {
+            return Err(UserError::new(ErrorCode::ValidationFailed, reason));
         }
-        if build.network == BuildNetwork::Host && !by.permissions.has_host_access() {
+        if build.network == BuildNetwork::Host && !build_requester.permissions.has_host_access() {
             let text = format!(
                 "{identity} lacks the host access permission, which `build.network: host` requires; remove that \
                  setting"
@@ -126,7 +127,7 @@ impl Api {
             build: *build,
             secrets: start.secrets.clone().unwrap_or_default().values,
             logins: Vec::new(),
-            denied_repositories: jaco_controlplane::forbidden_repositories(&view, &spec, &by)?,
+            denied_repositories: jaco_controlplane::forbidden_repositories(&view, &spec, &build_requester)?,
             pull: start.pull,
         };
         Ok((view, job))
@@ -147,13 +148,13 @@ impl Api {
                 None => None,
             };
             let image = find_image(view, deployment, &base.fingerprint, result.as_ref());
-            let gone = || {
+            let missing_error = || {
                 UserError::new(
                     ErrorCode::Conflict,
                     format!("base image {name} is no longer in the cluster; apply again"),
                 )
             };
-            images.insert(name.clone(), image.ok_or_else(gone)?);
+            images.insert(name.clone(), image.ok_or_else(missing_error)?);
         }
         Ok(images)
     }
@@ -213,7 +214,7 @@ impl Api {
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
             };
             let building = async {
-                let _open = api.serve_base_images(&mut job).await?;
+                let _registries = api.serve_base_images(&mut job).await?;
                 parts.builder.build(job, (messages, &events), store).await
             };
             let built = Box::pin(building).await.map(|id| {
@@ -261,8 +262,9 @@ impl NodeHandler for v1::BuilderStatusRequest {
     const TIMEOUT: std::time::Duration = jaco_builds::STATUS_TIMEOUT.saturating_add(std::time::Duration::from_secs(2));
 
     async fn reply(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
-        let needs = RequiredFeatures { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
-        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, needs).await)
+        let required =
+            RequiredFeatures { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
+        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, required).await)
     }
 }
 

@@ -44,8 +44,8 @@ pub(crate) struct Identity {
 impl Identity {
     /// Returns this identity as the requester of a change.
     pub(crate) fn requester(&self) -> Requester {
-        let rights = Permissions { role: self.role, allows_privileged: self.allows_privileged };
-        Requester { identity: self.name.to_string(), permissions: rights, deployments: self.deployments.clone() }
+        let permissions = Permissions { role: self.role, allows_privileged: self.allows_privileged };
+        Requester { identity: self.name.to_string(), permissions, deployments: self.deployments.clone() }
     }
 }
 

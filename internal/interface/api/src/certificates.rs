@@ -20,8 +20,8 @@ fn domain(text: &str) -> Result<Domain, UserError> {
 impl Api {
     async fn commit_change(&self, change: Change, actor: &str, id: Option<v1::RequestId>) -> Result<(), UserError> {
         let parts = self.parts();
-        let sealing = parts.enrollment()?.encryption();
-        change.commit(&*parts.store, sealing, actor, request_id(id)?, parts.deployments.now_ms()).await
+        let encryption = parts.enrollment()?.encryption();
+        change.commit(&*parts.store, encryption, actor, request_id(id)?, parts.deployments.now_ms()).await
     }
 
     async fn change_certificate(
@@ -84,7 +84,7 @@ impl Certificates for Api {
             let request = request.into_inner();
             let domains = WebCertificateInfo::read(&request.chain)
                 .into_iter()
-                .flat_map(|facts| facts.domains)
+                .flat_map(|info| info.domains)
                 .map(String::from)
                 .collect();
             let certificate = WebCertificate { chain: request.chain, key: request.key.into() };

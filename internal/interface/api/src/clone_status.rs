@@ -9,7 +9,7 @@ const RESTORED_MESSAGE: &str = "the node was restored from a snapshot, and does 
 const EXCLUDED_HINT: &str = "and is excluded from the cluster; run `sudo jaco node reset` on it, or shut it down";
 
 /// Describes a node that cannot reach any other node from its new address. Completes "this node has …".
-pub const UNCONFIRMED: &str = "a new address, and no other node responds; it may be a clone, so it starts nothing \
+pub const UNCONFIRMED_MESSAGE: &str = "a new address, and no other node responds; it may be a clone, so it starts nothing \
                                until another node responds. If the other nodes are permanently lost, run `sudo jaco \
                                cluster recover`";
 
@@ -24,29 +24,29 @@ pub fn clone_error(original: &str) -> UserError {
 
 /// Returns the problem that `doctor` shows on a node whose new address no peer has confirmed, which would otherwise
 /// look like a mesh failure. Only the affected node has this finding.
-pub(crate) fn unconfirmed(sightings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
+pub(crate) fn unconfirmed(findings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
     let (key, text) = unconfirmed_detail();
-    sightings.iter().any(|(_, sighting)| *sighting == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))
+    findings.iter().any(|(_, finding)| *finding == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))
 }
 
 fn unconfirmed_detail() -> (&'static str, String) {
-    ("unconfirmed", format!("the node has {UNCONFIRMED}"))
+    ("unconfirmed", format!("the node has {UNCONFIRMED_MESSAGE}"))
 }
 
 /// Returns the node status details that follow from the node's sequence number record and from what other hosts
 /// reported to this node.
-pub(crate) fn details(view: &View, sightings: &[(NodeId, SelfCheckFinding)], node: &Node) -> Vec<(String, String)> {
+pub(crate) fn details(view: &View, findings: &[(NodeId, SelfCheckFinding)], node: &Node) -> Vec<(String, String)> {
     let record = view.get::<NodeMark>(&node.id.to_string());
     let hostname = node.hostname.as_str();
-    let waits =
+    let awaiting_acceptance =
         record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::data_waits_message(hostname)));
-    let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::excluded_message(hostname)));
-    let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
+    let excluded = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::excluded_message(hostname)));
+    let reported = findings.iter().filter(|(reported, _)| *reported == node.id).map(|(_, finding)| match finding {
         SelfCheckFinding::Restored => (SNAPSHOT_RESTORED_DETAIL, RESTORED_MESSAGE.to_owned()),
         SelfCheckFinding::Unconfirmed => unconfirmed_detail(),
         SelfCheckFinding::Cloned(address) => {
             ("copy", format!("a clone of this node is running at {address} {EXCLUDED_HINT}"))
         }
     });
-    seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()
+    reported.chain(awaiting_acceptance).chain(excluded).map(|(key, text)| (key.to_owned(), text)).collect()
 }

@@ -239,11 +239,11 @@ fn nodes_blocking_ca_rotation(view: &View) -> Vec<String> {
     if !view.list::<Authority>().any(Authority::is_rotating) {
         return Vec::new();
     }
-    let is_absent = |node: &&Node| {
+    let is_unavailable = |node: &&Node| {
         let status = view.get::<NodeStatus>(&node.id.to_string());
         status.is_none_or(|status| matches!(status.state, NodeState::Unreachable | NodeState::Down))
     };
-    view.list::<Node>().filter(is_absent).map(|node| node.hostname.to_string()).collect()
+    view.list::<Node>().filter(is_unavailable).map(|node| node.hostname.to_string()).collect()
 }
 
 fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeInfo {
@@ -263,7 +263,7 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
             .unwrap_or_default()
             .into_iter()
             .chain(cordon)
-            .chain(clone_status::details(view, &consensus.sightings, node))
+            .chain(clone_status::details(view, &consensus.findings, node))
             .collect(),
     }
 }

@@ -34,7 +34,7 @@ pub struct ConsensusStatus {
     pub last_seen_ms: BTreeMap<NodeId, u64>,
     /// The nodes that this node has detected to have a clone, or to be catching up after being restored from a
     /// snapshot.
-    pub sightings: Vec<(NodeId, SelfCheckFinding)>,
+    pub findings: Vec<(NodeId, SelfCheckFinding)>,
 }
 
 /// Initializes or joins a cluster, and reports the Raft status.
@@ -50,7 +50,7 @@ pub trait Consensus: Send + Sync + 'static {
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>>;
 
     /// Returns the `host:port` at which other nodes currently reach this node.
-    fn own_address(&self) -> String;
+    fn local_address(&self) -> String;
 
     /// Returns the current Raft status.
     fn status(&self) -> ConsensusStatus;
@@ -179,8 +179,8 @@ pub trait NodeNetwork: Send + Sync + 'static {
     /// Waits, with a timeout, until the ingress has applied this log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// Waits up to `limit` until the ingress has no in-flight requests to a container on another node.
-    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
+    /// Waits up to `timeout` until the ingress has no in-flight requests to a container on another node.
+    fn withdraw(&self, container_id: String, timeout: Duration) -> BoxFuture<'_, ()>;
 }
 
 /// The client's messages after the first one, which starts the command. The command's standard input is closed when the

@@ -24,9 +24,9 @@ use crate::{Api, render};
 impl Deploy for Api {
     async fn apply(&self, request: Request<v1::ApplyRequest>) -> RpcResult<v1::ApplyResponse> {
         let caller = operator(&request)?;
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let response = self.apply_manifest(&caller, request.into_inner()).await;
-        self.parts().diagnostics.record_apply_duration(begin.elapsed());
+        self.parts().diagnostics.record_apply_duration(started_at.elapsed());
         respond(async { response.map_err(|error| caller.redact_owner(error)) }).await
     }
 
@@ -35,12 +35,14 @@ impl Deploy for Api {
         respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let id = request_id(request.request_id)?;
-            let by = caller.requester();
+            let requester = caller.requester();
             let planned = {
-                let (view, name, by) = (view.clone(), request.deployment.clone(), by.clone());
-                self.offload(move |api| Ok(api.parts().deployments.dry_run_rollback(&view, &name, request.to, &by)))
+                let (view, name, requester) = (view.clone(), request.deployment.clone(), requester.clone());
+                self.offload(move |api| {
+                    Ok(api.parts().deployments.dry_run_rollback(&view, &name, request.to, &requester))
+                })
             };
             let planned = planned.await?;
             let mut image_remarks = Vec::new();
@@ -63,7 +65,7 @@ impl Deploy for Api {
                 self.dry_run(&view, |_| planned).await
             } else {
                 self.commit_revision(&view, async move |deployments| {
-                    deployments.rollback(&request.deployment, request.to, &by, id).await
+                    deployments.rollback(&request.deployment, request.to, &requester, id).await
                 })
                 .await
             };
@@ -95,7 +97,7 @@ impl Deploy for Api {
         respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let change = service_change(&request)?;
             let Pinned { lookups, configs, mut remarks } =
                 self.look_up_restarted(&view, &request.deployment, &change).await?;
@@ -105,7 +107,7 @@ impl Deploy for Api {
                 configs,
                 deployment: request.deployment,
                 max_replicas: self.parts().limits.deployment_replicas,
-                by: caller.requester(),
+                requester: caller.requester(),
                 request_id: request_id(request.request_id)?,
             };
             let scale_remarks = check_scale(&view, &command, request.split_data);
@@ -123,17 +125,18 @@ impl Deploy for Api {
         respond(async {
             let request = request.into_inner();
             caller.check_deployment(&request.deployment)?;
-            let known = self.view_for(&caller)?;
-            let was_preview = known.list::<Preview>().any(|preview| preview.name.as_str() == request.deployment);
-            let live = known
+            let scoped_view = self.view_for(&caller)?;
+            let was_preview = scoped_view.list::<Preview>().any(|preview| preview.name.as_str() == request.deployment);
+            let live = scoped_view
                 .list::<Preview>()
                 .filter(|preview| preview.original.as_str() == request.deployment && !preview.has_ended);
             let previews = live.map(|preview| preview.name.to_string()).collect();
-            let stays = |copy: &&VolumeCopy| {
+            let is_kept = |copy: &&VolumeCopy| {
                 !was_preview && copy.deployment.as_str() == request.deployment && copy.is_written && !copy.is_external()
             };
-            let kept_volumes =
-                Vec::from_iter(BTreeSet::from_iter(known.list::<VolumeCopy>().filter(stays).map(VolumeCopy::name)));
+            let kept_volumes = Vec::from_iter(BTreeSet::from_iter(
+                scoped_view.list::<VolumeCopy>().filter(is_kept).map(VolumeCopy::name),
+            ));
             let id = request_id(request.request_id)?;
             let index = self.parts().deployments.delete(&request.deployment, &caller.name, id).await?;
             Ok(v1::DeleteResponse { deployment: request.deployment, index, was_preview, previews, kept_volumes })

@@ -45,11 +45,13 @@ impl Api {
                 .await
                 .map_err(|error| to_status(&error));
         }
-        let view = self.current_view().await.map_err(|error| to_status(&error))?;
+        let view = self.linearizable_view().await.map_err(|error| to_status(&error))?;
         // The caller may have been revoked between the start of the call and its first message. Its name may even have
         // been reissued with a different scope.
         let prepared = requester(&view, &caller.name)
-            .and_then(|by| prepare(&view, &Requester { deployments: caller.deployments.clone(), ..by }, start))
+            .and_then(|exec_requester| {
+                prepare(&view, &Requester { deployments: caller.deployments.clone(), ..exec_requester }, start)
+            })
             .map_err(|error| to_status(&error))?;
         let host = view.get::<Node>(&prepared.node.to_string()).map(|node| node.hostname.to_string());
         let started = v1::ExecStarted { replica_id: prepared.start.target.clone(), host: host.unwrap_or_default() };
@@ -59,7 +61,7 @@ impl Api {
         let responses = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
         let responses = futures_util::stream::iter([Ok(first)]).chain(responses);
         Ok(Box::pin(responses.map(move |response| {
-            let _held_until_the_end = &permits;
+            let _keep_permits = &permits;
             response
         })))
     }
@@ -76,13 +78,13 @@ impl Api {
         let command = v1::ExecStart { target: start.replica_id, ..start.command.unwrap_or_default() };
         if let Some(Action::Volume(action)) = &command.action {
             return self
-                .exec_on_own_volume(&start.identity, &command.target, action, messages)
+                .exec_on_local_volume(&start.identity, &command.target, action, messages)
                 .await
                 .map_err(|error| to_status(&error));
         }
-        let view = self.current_view().await.map_err(|error| to_status(&error))?;
+        let view = self.linearizable_view().await.map_err(|error| to_status(&error))?;
         let prepared = requester(&view, &start.identity)
-            .and_then(|by| prepare(&view, &by, command))
+            .and_then(|exec_requester| prepare(&view, &exec_requester, command))
             .map_err(|error| to_status(&error))?;
         if prepared.node != self.parts().node {
             let text = format!("replica {} has been rescheduled to another node; try again", prepared.start.target);
@@ -106,8 +108,8 @@ impl Api {
     ) -> Result<ResponseStream<v1::ExecResponse>, Status> {
         let (messages, failure) = split_failure(messages);
         let responses = match self.target_by_id(command.node) {
-            Ok(Target::Own) => self.parts().containers.exec(command, messages).await,
-            Ok(Target::Other(node)) => self.parts().other_nodes.exec(*node, command, messages).await,
+            Ok(Target::Local) => self.parts().containers.exec(command, messages).await,
+            Ok(Target::Remote(node)) => self.parts().other_nodes.exec(*node, command, messages).await,
             Err(error) => Err(error),
         };
         let responses = responses.map_err(|error| to_status(&error))?;

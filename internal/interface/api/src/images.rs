@@ -50,7 +50,7 @@ impl images_server::Images for Api {
         let actor = identity(&request)?;
         respond(async {
             let request = request.into_inner();
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             tracing::info!(%actor, dry_run = request.dry_run, "pruning images");
             let now_ms = self.parts().images()?.now_ms();
             let is_unused = |push: &&PushedImage| {
@@ -59,16 +59,16 @@ impl images_server::Images for Api {
             };
             let unused = Vec::from_iter(view.list::<PushedImage>().filter(is_unused).take(MAX_PRUNED_TAGS));
             if !request.dry_run && !unused.is_empty() {
-                let forgotten =
-                    self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
-                forgotten.map_err(|error| error.user_error())?;
+                let removal =
+                    self.parts().store.propose(jaco_controlplane::delete_pushes(&view, &unused, &actor)).await;
+                removal.map_err(|error| error.user_error())?;
             }
             let tags = unused.iter().map(|push| push.image.clone()).collect();
-            let of_node = |(node, reply): (&Node, Result<v1::PrunedImages, UserError>)| v1::PrunedImages {
+            let node_result = |(node, reply): (&Node, Result<v1::PrunedImages, UserError>)| v1::PrunedImages {
                 hostname: node.hostname.to_string(),
                 ..reply.unwrap_or_else(|error| v1::PrunedImages { error: error.message, ..Default::default() })
             };
-            let nodes = self.call_all_nodes(&view, request).await.into_iter().map(of_node).collect();
+            let nodes = self.call_all_nodes(&view, request).await.into_iter().map(node_result).collect();
             Ok(v1::PruneImagesResponse { nodes, tags })
         })
         .await
@@ -101,7 +101,7 @@ impl images_server::Images for Api {
     async fn remove(&self, request: Request<v1::RemoveImageRequest>) -> RpcResult<v1::RemoveImageResponse> {
         let actor = identity(&request)?;
         respond(async {
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let transaction =
                 jaco_controlplane::remove_image(&view, &request.get_ref().image, &requester(&view, &actor)?)?;
             self.parts().store.propose(transaction).await.map_err(|error| error.user_error())?;
@@ -154,14 +154,14 @@ pub async fn read_image_blob(
     node: &Node,
     request: BlobRequest,
 ) -> Result<BlobStream, UserError> {
-    let of = |digest: Digest| v1::ImageBlobRequest { digest: digest.to_string(), ..Default::default() };
+    let request_for = |digest: Digest| v1::ImageBlobRequest { digest: digest.to_string(), ..Default::default() };
     let request = match request {
-        BlobRequest::Present(digest) => of(digest),
+        BlobRequest::Present(digest) => request_for(digest),
         BlobRequest::FromUpstream { digest, size, repository } => {
-            v1::ImageBlobRequest { repository: repository.to_string(), size, ..of(digest) }
+            v1::ImageBlobRequest { repository: repository.to_string(), size, ..request_for(digest) }
         }
         BlobRequest::Substitute { image, architecture } => {
-            v1::ImageBlobRequest { stand_in_for: architecture, ..of(image) }
+            v1::ImageBlobRequest { stand_in_for: architecture, ..request_for(image) }
         }
     };
     let mut chunks = open_node_stream(nodes, node, stream::iter([request]).boxed()).await?;

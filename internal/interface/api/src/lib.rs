@@ -76,7 +76,7 @@ use access::call_limits::CallLimits;
 use replica_reports::ReportCache;
 
 pub use access::quorum::{PARTITION_TIMEOUT, has_quorum};
-pub use clone_status::{UNCONFIRMED, clone_error};
+pub use clone_status::{UNCONFIRMED_MESSAGE, clone_error};
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
     AuthorizedExec, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, NodeNetwork, OtherNodes,
@@ -177,13 +177,13 @@ impl Parts {
 struct Inner {
     parts: Parts,
     call_limits: Arc<CallLimits>,
-    log_streams: Arc<tokio::sync::Semaphore>,
-    execs: Arc<tokio::sync::Semaphore>,
+    log_stream_permits: Arc<tokio::sync::Semaphore>,
+    exec_permits: Arc<tokio::sync::Semaphore>,
     backups: Arc<tokio::sync::Semaphore>,
     /// One permit for each CPU, for [`Api::offload`].
-    cpus: Arc<tokio::sync::Semaphore>,
+    cpu_permits: Arc<tokio::sync::Semaphore>,
     /// Limits concurrent [`Api::offload_change`] calls.
-    changes: Arc<tokio::sync::Semaphore>,
+    change_permits: Arc<tokio::sync::Semaphore>,
     /// Backup and build tasks. Each one stops when its client disconnects.
     tasks: TaskTracker,
     reports: ReportCache,
@@ -194,19 +194,19 @@ impl Api {
     /// Builds the API from its parts.
     pub fn new(parts: Parts) -> Self {
         let permits = |max| Arc::new(tokio::sync::Semaphore::new(max));
-        let log_streams = permits(parts.limits.log_streams);
+        let log_stream_permits = permits(parts.limits.log_streams);
         let backups = permits(parts.limits.backups);
-        let execs = permits(parts.limits.execs);
+        let exec_permits = permits(parts.limits.execs);
         let call_limits = Arc::new(CallLimits::new(&parts.limits));
         Api {
             inner: Arc::new(Inner {
                 parts,
                 call_limits,
-                log_streams,
-                execs,
+                log_stream_permits,
+                exec_permits,
                 backups,
-                cpus: permits(std::thread::available_parallelism().map_or(1, usize::from)),
-                changes: permits(offload::MAX_CONCURRENT_CHANGES),
+                cpu_permits: permits(std::thread::available_parallelism().map_or(1, usize::from)),
+                change_permits: permits(offload::MAX_CONCURRENT_CHANGES),
                 tasks: TaskTracker::new(),
                 reports: ReportCache::default(),
                 history_lock: Arc::default(),
@@ -231,7 +231,7 @@ impl Api {
 
     /// Returns a linearizable view, which includes every transaction acknowledged before the call. Required wherever
     /// the state may cause a call to be rejected.
-    async fn current_view(&self) -> Result<View, UserError> {
+    async fn linearizable_view(&self) -> Result<View, UserError> {
         self.view()?;
         self.parts().store.linearizable_view().await.map_err(|error| error.user_error())
     }

@@ -105,9 +105,9 @@ pub(crate) fn issue_link(
     let mut transaction = Transaction::new(identity);
     check_domain_unchanged(&mut transaction, view);
     // This node's clock may be ahead. The cluster time comes from the leader, and can only lag.
-    let has_surely_ended =
+    let has_ended_in_cluster_time =
         |login: &&DashboardLogin| login.expires_at_ms <= view.now_ms() || token_of(view, login).is_err();
-    for login in ended.into_iter().filter(has_surely_ended) {
+    for login in ended.into_iter().filter(has_ended_in_cluster_time) {
         transaction.delete::<DashboardLogin>(login.hash.clone());
     }
     transaction.check_absent::<DashboardLogin>(hash.clone()).audit("dashboard_link", [("domain", domain.as_str())]);
@@ -149,10 +149,10 @@ pub(crate) fn log_in(
     token_of(view, link)?;
     let mut transaction = Transaction::new(link.identity.as_str());
     check_domain_unchanged(&mut transaction, view);
-    let is_own = |login: &&DashboardLogin| !login.is_link && login.identity == link.identity;
-    let mut own = Vec::from_iter(view.list::<DashboardLogin>().filter(is_own));
-    own.sort_by_key(|login| std::cmp::Reverse(login.expires_at_ms));
-    for oldest in own.into_iter().skip(MAX_SESSIONS_PER_IDENTITY - 1) {
+    let is_same_identity = |login: &&DashboardLogin| !login.is_link && login.identity == link.identity;
+    let mut sessions = Vec::from_iter(view.list::<DashboardLogin>().filter(is_same_identity));
+    sessions.sort_by_key(|login| std::cmp::Reverse(login.expires_at_ms));
+    for oldest in sessions.into_iter().skip(MAX_SESSIONS_PER_IDENTITY - 1) {
         transaction.delete::<DashboardLogin>(oldest.hash.clone());
     }
     transaction.check_unchanged::<DashboardLogin>(key.as_str(), view.version::<DashboardLogin>(&key));
@@ -165,7 +165,7 @@ pub(crate) fn log_in(
 /// Deletes these sessions and links, which belong to one identity. Returns `None` if there are none.
 pub(crate) fn log_out(view: &View, logins: &[&DashboardLogin]) -> Option<Transaction> {
     let mut transaction = Transaction::new(logins.first()?.identity.as_str());
-    jaco_certificates::end_logins(&mut transaction, view, logins.iter().copied());
+    jaco_certificates::delete_logins(&mut transaction, view, logins.iter().copied());
     transaction.audit("dashboard_logout", [("logins", logins.len().to_string())]);
     Some(transaction)
 }

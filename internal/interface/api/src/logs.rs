@@ -42,7 +42,7 @@ impl Api {
             exists.clone()?;
         }
         let identity_permit = self.call_limits().log_streams.take(caller)?;
-        let permit = self.inner.log_streams.clone().try_acquire_owned().map_err(|_| {
+        let permit = self.inner.log_stream_permits.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.log_streams;
             let text = format!("this node has reached its limit of {limit} log streams; close some of them first");
             over_limit(text, limit, "log_streams")
@@ -52,8 +52,10 @@ impl Api {
             exists?;
         }
         Ok(Box::pin(search.responses().filter_map(move |reply| {
-            let _held_until_the_end = (&permit, &identity_permit);
-            future::ready(reply.map(|reply| since(reply, start_ms)).map_err(|error| to_status(&error)).transpose())
+            let _keep_permits = (&permit, &identity_permit);
+            future::ready(
+                reply.map(|reply| drop_lines_before(reply, start_ms)).map_err(|error| to_status(&error)).transpose(),
+            )
         })))
     }
 
@@ -63,7 +65,7 @@ impl Api {
         request: v1::PurgeLogsRequest,
         caller: &Identity,
     ) -> Result<v1::PurgeLogsResponse, UserError> {
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         let event = purge_event(&request, caller)?;
         self.parts().store.propose(event).await.map_err(|error| error.user_error())?;
         let mut nodes = Vec::from_iter(self.call_all_nodes(&view, request.clone()).await.into_iter().map(purged));
@@ -71,10 +73,12 @@ impl Api {
             check_exists(&view, &request.deployment, &request.service)?;
         }
         // Purge again, because replicated log lines may have been in transit to a node that had already purged.
-        for (node, again) in nodes.iter_mut().zip(self.call_all_nodes(&view, request).await.into_iter().map(purged)) {
-            (node.lines, node.warnings) = (node.lines + again.lines, again.warnings);
+        for (node, second_pass) in
+            nodes.iter_mut().zip(self.call_all_nodes(&view, request).await.into_iter().map(purged))
+        {
+            (node.lines, node.warnings) = (node.lines + second_pass.lines, second_pass.warnings);
             if node.error.is_empty() {
-                node.error = again.error;
+                node.error = second_pass.error;
             }
         }
         Ok(v1::PurgeLogsResponse { nodes })
@@ -82,7 +86,7 @@ impl Api {
 }
 
 /// Drops lines before the start time. The time filter in the request is not enough, because a cursor overrides it.
-fn since(mut reply: v1::LogsResponse, start_ms: u64) -> Option<v1::LogsResponse> {
+fn drop_lines_before(mut reply: v1::LogsResponse, start_ms: u64) -> Option<v1::LogsResponse> {
     match &mut reply.event {
         Some(Event::Line(line)) if line.ts_ms < start_ms => return None,
         Some(Event::Lines(batch)) => {

@@ -16,7 +16,7 @@ pub(crate) type Permits = (IdentityPermit, OwnedSemaphorePermit);
 impl Api {
     pub(crate) fn take_permits(&self, caller: &Identity) -> Result<Permits, UserError> {
         let identity_permit = self.call_limits().execs.take(caller)?;
-        let permit = self.inner.execs.clone().try_acquire_owned().map_err(|_| {
+        let permit = self.inner.exec_permits.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.execs;
             let text = format!("this node has reached its limit of {limit} {LONG_CALLS}; retry when one has finished");
             over_limit(text, limit, "exec_sessions")

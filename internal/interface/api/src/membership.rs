@@ -68,7 +68,14 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
     };
     let token_hash = secret.hash().to_string();
     let host_routes = request.host_routes.iter().filter_map(|route| route.parse().ok()).collect();
-    Ok(JoinRequest { host_routes, token_hash, request: csr, node, feature_level: request.feature_level, seal_key })
+    Ok(JoinRequest {
+        host_routes,
+        token_hash,
+        csr,
+        node,
+        feature_level: request.feature_level,
+        encryption_key: seal_key,
+    })
 }
 
 fn node_key(node: JoinedNode) -> v1::NodeKey {
@@ -88,7 +95,7 @@ impl Api {
         let mut attempts = 0;
         loop {
             let leader = match self.admit(request.clone()).await {
-                Err(error) if error.code == ErrorCode::NoLeader => self.other_leader().ok_or(error)?,
+                Err(error) if error.code == ErrorCode::NoLeader => self.remote_leader().ok_or(error)?,
                 result => return result,
             };
             attempts += 1;
@@ -101,7 +108,7 @@ impl Api {
         }
     }
 
-    fn other_leader(&self) -> Option<Node> {
+    fn remote_leader(&self) -> Option<Node> {
         let store = &self.parts().store;
         let Leadership::Follower { leader: Some(leader) } = store.leadership() else { return None };
         store.view().get::<Node>(&leader.to_string()).cloned()
@@ -114,7 +121,7 @@ impl Api {
             cluster_id: joined.cluster_id,
             incarnation: joined.incarnation,
             certificate: joined.certificate,
-            ca_certificate: joined.authority,
+            ca_certificate: joined.ca_certificate,
             peers: joined.nodes.iter().map(|node| node.address.clone()).collect(),
             nodes: joined.nodes.into_iter().map(node_key).collect(),
             serves_ipv6: joined.serves_ipv6,
@@ -136,9 +143,9 @@ impl Api {
         let view = self.parts().store.view();
         let ca_certificate = jaco_controlplane::ca_certificate_pem(&view)?;
         let fingerprint = Certificate::from_pem(&ca_certificate).map(|certificate| certificate.fingerprint());
-        let own = self.parts().node;
+        let local_node = self.parts().node;
         let mut nodes: Vec<&Node> = view.list::<Node>().collect();
-        nodes.sort_by_key(|node| (node.id != own, node.hostname.clone()));
+        nodes.sort_by_key(|node| (node.id != local_node, node.hostname.clone()));
         Ok(v1::IssueJoinTokenResponse {
             expires_at_ms: token.expires_at_ms,
             peer_addrs: nodes.into_iter().map(|node| node.grpc_address.clone()).collect(),

@@ -52,8 +52,8 @@ impl Monitoring for Api {
 impl Api {
     /// Returns the problems that a status shows. `view` must be restricted to the caller's scope.
     pub(crate) async fn problems(&self, view: &View, deployment: Option<&str>, caller: &Identity) -> Vec<v1::Problem> {
-        let selection = Selection { deployment, is_limited: caller.deployments.is_limited() };
-        self.parts().problem_detector.detect(view, selection).await.shown().map(Into::into).collect()
+        let selection = Selection { deployment, is_scoped: caller.deployments.is_limited() };
+        self.parts().problem_detector.detect(view, selection).await.into_visible().map(Into::into).collect()
     }
 
     pub(crate) async fn usage_history(
@@ -123,6 +123,6 @@ impl NodeHandler for v1::NodeHistoryRequest {
 
 impl NodeHandler for v1::VitalsRequest {
     async fn reply(self, api: &Api) -> Result<v1::Vitals, UserError> {
-        Ok(api.parts().problem_detector.own_health())
+        Ok(api.parts().problem_detector.local_health())
     }
 }

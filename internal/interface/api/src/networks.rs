@@ -82,7 +82,7 @@ impl Networks for Api {
         respond(async {
             self.view()?;
             let mut checked = self.parts().network.check_mesh(request.get_ref().quick).await?;
-            checked.problems.extend(crate::clone_status::unconfirmed(&self.parts().consensus.status().sightings));
+            checked.problems.extend(crate::clone_status::unconfirmed(&self.parts().consensus.status().findings));
             Ok(checked)
         })
         .await

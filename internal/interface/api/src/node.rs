@@ -12,12 +12,12 @@ use crate::{Api, uninitialized};
 /// The daemon that a request targets.
 pub(crate) enum Target {
     /// The daemon on this node.
-    Own,
+    Local,
     /// The daemon on another node.
-    Other(Box<Node>),
+    Remote(Box<Node>),
 }
 
-fn unknown(hostname: &str) -> UserError {
+fn node_not_found(hostname: &str) -> UserError {
     UserError::new(
         ErrorCode::NodeNotFound,
         format!("node {hostname} not found; run `jaco node list` to list the nodes"),
@@ -37,16 +37,16 @@ impl Api {
         let view = parts.store.view();
         let node = view.list::<Node>().find(|node| hostname.eq_ignore_ascii_case(node.hostname.as_str()));
         node.map(|node| node.id)
-            .ok_or_else(|| if view.cluster().is_none() { uninitialized() } else { unknown(hostname) })
+            .ok_or_else(|| if view.cluster().is_none() { uninitialized() } else { node_not_found(hostname) })
     }
 
     /// Finds the node that runs a container.
     pub(crate) fn target_by_id(&self, id: NodeId) -> Result<Target, UserError> {
         if id == self.parts().node {
-            return Ok(Target::Own);
+            return Ok(Target::Local);
         }
         match self.parts().store.view().get::<Node>(&id.to_string()) {
-            Some(node) => Ok(Target::Other(Box::new(node.clone()))),
+            Some(node) => Ok(Target::Remote(Box::new(node.clone()))),
             None => Err(UserError::new(
                 ErrorCode::NodeNotFound,
                 "the node that ran the container was removed from the cluster",
@@ -55,13 +55,13 @@ impl Api {
     }
 
     /// Returns this daemon's status.
-    pub(crate) fn own_status(&self) -> v1::NodeStatusResponse {
+    pub(crate) fn local_status(&self) -> v1::NodeStatusResponse {
         let parts = self.parts();
         let view = parts.store.view();
         let status = view.get::<NodeStatus>(&parts.node.to_string());
         let mut status_details = status.map(|status| status.details.clone()).unwrap_or_default();
         if let Some(node) = view.get::<Node>(&parts.node.to_string()) {
-            status_details.extend(crate::clone_status::details(&view, &parts.consensus.status().sightings, node));
+            status_details.extend(crate::clone_status::details(&view, &parts.consensus.status().findings, node));
         }
         let mut loops = parts.diagnostics.loops();
         loops.sort_by(|a, b| a.name.cmp(&b.name));
@@ -78,7 +78,7 @@ impl Api {
     /// Changes this daemon's log level.
     ///
     /// Errors: `validation_failed` for an unknown level.
-    pub(crate) fn set_own_log_level(&self, level: &str, actor: &str) -> Result<v1::SetLogLevelResponse, UserError> {
+    pub(crate) fn set_local_log_level(&self, level: &str, actor: &str) -> Result<v1::SetLogLevelResponse, UserError> {
         let parts = self.parts();
         parts.diagnostics.set_log_level(level)?;
         tracing::info!(%level, %actor, "log level changed");
@@ -86,7 +86,7 @@ impl Api {
     }
 
     /// Collects this node's debug bundle.
-    pub(crate) async fn own_debug_bundle(&self) -> v1::DiagnoseResponse {
+    pub(crate) async fn local_debug_bundle(&self) -> v1::DiagnoseResponse {
         let parts = self.parts();
         v1::DiagnoseResponse { hostname: parts.hostname.to_string(), files: parts.diagnostics.collect().await }
     }

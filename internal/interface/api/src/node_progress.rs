@@ -49,7 +49,7 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
     let remaining = node.map(|node| remaining(view, node)).unwrap_or_default();
     let drain = operation.filter(|operation| operation.kind == jaco_types::NodeOperationKind::Drain);
-    let staying = drain.map(|drain| jaco_controlplane::unmovable_replicas(view, drain.node)).unwrap_or_default();
+    let unmovable = drain.map(|drain| jaco_controlplane::unmovable_replicas(view, drain.node)).unwrap_or_default();
     let migrated = operation.iter().flat_map(|operation| &operation.migrated).map(|moved| v1::MigratedReplica {
         replica_id: moved.replica.to_string(),
         from: moved.from.to_string(),
@@ -57,21 +57,21 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     });
     // The leader records a rescheduled replica shortly after it has moved, by which time the client may have stopped
     // waiting.
-    let unlisted = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
+    let unrecorded = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
         let replica = view
             .get::<ReplicaDesired>(id.as_str())
-            .filter(|replica| replica.hostname != *host && remaining.len() == staying.len())?;
+            .filter(|replica| replica.hostname != *host && remaining.len() == unmovable.len())?;
         Some(v1::MigratedReplica {
             replica_id: id.to_string(),
             from: host.to_string(),
             to: replica.hostname.to_string(),
         })
     });
-    let migrated = migrated.chain(unlisted).collect();
+    let migrated = migrated.chain(unrecorded).collect();
     v1::NodeProgressResponse {
         hostname: host.to_string(),
         member: node.is_some(),
-        staying: staying.into_iter().map(|(id, reason)| (id.into(), reason)).collect(),
+        staying: unmovable.into_iter().map(|(id, reason)| (id.into(), reason)).collect(),
         under_way: operation.is_some_and(|operation| !operation.timed_out),
         timed_out: operation.is_some_and(|operation| operation.timed_out),
         remaining: remaining.into_iter().collect(),
@@ -83,7 +83,7 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
 /// Returns the replicas that block a drain: those still assigned to the node, or not yet reported as removed. An
 /// unreachable or down node cannot report, so only its assigned replicas count.
 fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
-    let is_absent = match view.get::<NodeStatus>(&node.id.to_string()).map(|status| status.state) {
+    let is_unavailable = match view.get::<NodeStatus>(&node.id.to_string()).map(|status| status.state) {
         Some(NodeState::Down | NodeState::Unreachable) | None => true,
         Some(
             NodeState::Joining
@@ -95,7 +95,7 @@ fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
     };
     let desired = view.on_node::<ReplicaDesired>(node.id);
     let desired = desired.map(|replica| replica.id.to_string());
-    if is_absent {
+    if is_unavailable {
         return desired.collect();
     }
     let observed = view.on_node::<ReplicaObserved>(node.id);

@@ -122,13 +122,13 @@ impl NodeHandler for v1::TryConnectionRequest {
 
 impl NodeHandler for v1::NodeStatusRequest {
     async fn reply(self, api: &Api) -> Result<v1::NodeStatusResponse, UserError> {
-        Ok(api.own_status())
+        Ok(api.local_status())
     }
 }
 
 impl NodeHandler for v1::NodeLogLevelRequest {
     async fn reply(self, api: &Api) -> Result<v1::SetLogLevelResponse, UserError> {
-        api.set_own_log_level(&self.level, &self.actor)
+        api.set_local_log_level(&self.level, &self.actor)
     }
 }
 
@@ -137,7 +137,7 @@ impl NodeHandler for v1::DiagnoseRequest {
     const TIMEOUT: Duration = Duration::from_secs(15);
 
     async fn reply(self, api: &Api) -> Result<v1::DiagnoseResponse, UserError> {
-        Ok(api.own_debug_bundle().await)
+        Ok(api.local_debug_bundle().await)
     }
 }
 

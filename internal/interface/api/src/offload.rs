@@ -18,7 +18,7 @@ use crate::Api;
 
 /// The maximum number of concurrent deployment changes. Each uses a thread, which competes with Raft for the CPUs.
 pub(crate) const MAX_CONCURRENT_CHANGES: usize = 8;
-const FAILED: &str = "cannot process the request";
+const FAILURE_MESSAGE: &str = "cannot process the request";
 
 impl Api {
     /// Runs `work` when a CPU is free. The wait can be long, so the caller must hold no lock.
@@ -27,7 +27,7 @@ impl Api {
         work: impl FnOnce(&Api) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
         let api = self.clone();
-        run_blocking(&self.inner.cpus, move || work(&api)).await
+        run_blocking(&self.inner.cpu_permits, move || work(&api)).await
     }
 
     /// Runs a change that encrypts or decrypts revisions, until it completes or its call is canceled.
@@ -39,15 +39,15 @@ impl Api {
         change: impl AsyncFnOnce(&Deployments) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
         let deployments = self.parts().deployments.clone();
-        let call = CancellationToken::new();
-        let _cancel_on_drop = call.clone().drop_guard();
-        run_blocking(&self.inner.changes, move || {
+        let cancellation = CancellationToken::new();
+        let _cancel_on_drop = cancellation.clone().drop_guard();
+        run_blocking(&self.inner.change_permits, move || {
             Handle::current().block_on(async {
                 tokio::select! {
                     // Check for cancellation first, because a timer panics if it is polled after the runtime has shut
                     // down.
                     biased;
-                    () = call.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was canceled")),
+                    () = cancellation.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was canceled")),
                     outcome = change(&deployments) => outcome,
                 }
             })
@@ -57,10 +57,10 @@ impl Api {
 }
 
 async fn run_blocking<T: Send + 'static>(
-    limit: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, UserError> + Send + 'static,
 ) -> Result<T, UserError> {
-    let permit = limit.clone().acquire_owned().await.map_err(|error| UserError::internal(FAILED, error))?;
+    let permit = permits.clone().acquire_owned().await.map_err(|error| UserError::internal(FAILURE_MESSAGE, error))?;
     let span = tracing::Span::current();
     let task = tokio::task::spawn_blocking(move || {
         // The work may continue after its call is canceled, and must hold the permit until it finishes.
@@ -68,5 +68,5 @@ async fn run_blocking<T: Send + 'static>(
         span.in_scope(work)
     });
     // A panic message may quote the manifest, including its secrets.
-    task.await.map_err(|_panic| UserError::internal(FAILED, "the task panicked or was canceled"))?
+    task.await.map_err(|_panic| UserError::internal(FAILURE_MESSAGE, "the task panicked or was canceled"))?
 }

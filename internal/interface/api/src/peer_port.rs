@@ -35,8 +35,8 @@ pub async fn serve_nodes(
     let Listening { connections, accepting, closer: _closer } =
         tls_listener::listen(listener, acceptor, limits, stop.clone());
     let incoming = connections.map(|connection| {
-        let end = connection.usage.permit().end.clone();
-        std::io::Result::Ok(closed_by(connection, &end))
+        let close_token = connection.usage.permit().close_token.clone();
+        std::io::Result::Ok(closed_by(connection, &close_token))
     });
     let gate = NodeGate(api.clone());
     let service = InternalServer::new(api)

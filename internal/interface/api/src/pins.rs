@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use jaco_admission::RunningImages;
-use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, changed_images, image_changes};
+use jaco_controlplane::{ImageConfigs, Lookups, PinMode, ServiceChange, changed_images, image_changes};
 use jaco_image_store::{Image, Repository};
 use jaco_proto::v1::remark::Severity;
 use jaco_proto::{remark_to_wire, v1};
@@ -27,17 +27,17 @@ const CONFIG_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Default)]
 pub(crate) struct Pinned {
     pub(crate) lookups: Lookups,
-    pub(crate) configs: Configs,
+    pub(crate) configs: ImageConfigs,
     pub(crate) remarks: Vec<v1::Remark>,
 }
 
 impl Api {
     /// Resolves these tags in their registries, with one timeout for all of them.
-    pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, limit: Duration) -> Lookups {
-        let deadline = Instant::now() + limit;
+    pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, lookup_timeout: Duration) -> Lookups {
+        let deadline = Instant::now() + lookup_timeout;
         let look_up = |tag: String| async move {
             let lookup = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
-            let timed_out = |_| Err(format!("the registry did not respond within {} s", limit.as_secs()));
+            let timed_out = |_| Err(format!("the registry did not respond within {} s", lookup_timeout.as_secs()));
             (tag, lookup.unwrap_or_else(timed_out))
         };
         stream::iter(tags).map(look_up).buffer_unordered(MAX_CONCURRENT_LOOKUPS).collect().await
@@ -57,7 +57,7 @@ impl Api {
         drop(timeout(ARCHITECTURE_TIMEOUT, stream::iter(reads).buffer_unordered(MAX_CONCURRENT_LOOKUPS).count()).await);
     }
 
-    async fn read_configs(&self, services: Vec<ServiceSpec>) -> Configs {
+    async fn read_configs(&self, services: Vec<ServiceSpec>) -> ImageConfigs {
         let deadline = Instant::now() + CONFIG_TIMEOUT;
         let read = |image: Image| async move {
             let config = async { Ok::<_, UserError>(self.parts().images()?.config(&image).await?) };
@@ -74,7 +74,7 @@ impl Api {
         &self,
         view: &View,
         spec: &mut DeploymentSpec,
-        pinning: Pinning,
+        pinning: PinMode,
         running: &RunningImages,
     ) -> Result<Pinned, UserError> {
         // These steps hash every service.
@@ -121,16 +121,16 @@ impl Api {
         if matches!(change, ServiceChange::Restart(_))
             && let Some(mut spec) = restarted()
         {
-            return self.pin_images(view, &mut spec, Pinning::Restart, &RunningImages::default()).await;
+            return self.pin_images(view, &mut spec, PinMode::Restart, &RunningImages::default()).await;
         }
         Ok(Pinned::default())
     }
 }
 
-fn image_remarks(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<v1::Remark> {
+fn image_remarks(view: &View, spec: &DeploymentSpec, configs: &ImageConfigs) -> Vec<v1::Remark> {
     let changes = image_changes(view, spec, configs).into_iter();
     Vec::from_iter(changes.map(|change| {
-        let severity = if change.is_hazardous { Severity::Warning } else { Severity::Note };
+        let severity = if change.is_risky { Severity::Warning } else { Severity::Note };
         remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, change.text))
     }))
 }

@@ -92,30 +92,33 @@ impl Api {
                 None => {}
             }
         }
-        let wanted = |name: &str| filter.deployment.is_none_or(|deployment| deployment == name);
+        let matches_deployment = |name: &str| filter.deployment.is_none_or(|deployment| deployment == name);
         let routes: Vec<v1::Route> = render::routes(&view, None)
             .into_iter()
-            .filter(|route| wanted(&route.deployment) && filter.service.is_none_or(|service| service == route.service))
+            .filter(|route| {
+                matches_deployment(&route.deployment) && filter.service.is_none_or(|service| service == route.service)
+            })
             .collect();
-        let shown: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
+        let routed_domains: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
         let mut certificates = render::certificates(&view, self.now_ms());
-        certificates.retain(|certificate| shown.contains(certificate.domain.as_str()));
-        let deployments = || view.list::<Deployment>().filter(|deployment| wanted(deployment.name.as_str()));
-        let is_selected = |name: &str| filter.service.is_none_or(|service| service == name);
+        certificates.retain(|certificate| routed_domains.contains(certificate.domain.as_str()));
+        let deployments =
+            || view.list::<Deployment>().filter(|deployment| matches_deployment(deployment.name.as_str()));
+        let matches_service = |name: &str| filter.service.is_none_or(|service| service == name);
         let render = |deployment| {
             let mut rendered = render::deployment(&view, deployment, self.now_ms());
-            rendered.unplaced_replicas.retain(|service, _| is_selected(service));
-            rendered.autoscaling.retain(|scaled| is_selected(&scaled.service));
+            rendered.unplaced_replicas.retain(|service, _| matches_service(service));
+            rendered.autoscaling.retain(|scaled| matches_service(&scaled.service));
             rendered
         };
         Ok(v1::StatusResponse {
             rollouts: deployments()
                 .flat_map(|deployment| render::rollouts(&view, deployment))
-                .filter(|rollout| is_selected(&rollout.service))
+                .filter(|rollout| matches_service(&rollout.service))
                 .collect(),
             jobs: deployments()
                 .flat_map(|deployment| render::jobs(&view, deployment))
-                .filter(|job| is_selected(&job.name))
+                .filter(|job| matches_service(&job.name))
                 .collect(),
             deployments: deployments().map(render).collect(),
             replicas,

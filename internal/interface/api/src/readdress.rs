@@ -41,13 +41,13 @@ impl NewAddress {
 }
 
 /// Returns the node that responds at this address, and its socket address.
-async fn node_at<'a>(others: &dyn OtherNodes, nodes: &'a [Node], candidate: NewAddress) -> Option<(&'a Node, String)> {
+async fn node_at<'a>(peers: &dyn OtherNodes, nodes: &'a [Node], candidate: NewAddress) -> Option<(&'a Node, String)> {
     let mut unresponsive = Vec::new();
     for node in nodes {
         let Some(address) = candidate.for_node(node).filter(|address| !unresponsive.contains(address)) else {
             continue;
         };
-        match others.is_at(node.id, &address).await {
+        match peers.is_at(node.id, &address).await {
             Some(true) => return Some((node, address)),
             Some(false) => {}
             None => unresponsive.push(address),
@@ -69,21 +69,21 @@ impl Api {
         }
         let candidates = request.addresses.iter().map(|text| NewAddress::parse(text)).collect::<Result<Vec<_>, _>>()?;
         let parts = self.parts();
-        let others = &*parts.other_nodes;
+        let peers = &*parts.other_nodes;
         let nodes: Vec<Node> =
             parts.store.view().list::<Node>().filter(|node| node.id != parts.node).cloned().collect();
-        let found = join_all(candidates.into_iter().map(|candidate| node_at(others, &nodes, candidate))).await;
+        let found = join_all(candidates.into_iter().map(|candidate| node_at(peers, &nodes, candidate))).await;
         let found: Vec<(&Node, String)> = found.into_iter().flatten().collect();
         let mut addresses: BTreeMap<u64, String> =
             found.iter().map(|(node, address)| (node.id.0, address.clone())).collect();
         self.override_addresses(&addresses);
-        addresses.insert(parts.node.0, parts.consensus.own_address());
+        addresses.insert(parts.node.0, parts.consensus.local_address());
         let relocate_request = v1::RelocateRequest { addresses: addresses.into_iter().collect() };
         let notifications = found
             .iter()
-            .map(|(node, _)| call_node(others, node, relocate_request.clone(), v1::RelocateRequest::TIMEOUT));
+            .map(|(node, _)| call_node(peers, node, relocate_request.clone(), v1::RelocateRequest::TIMEOUT));
         join_all(notifications).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let missing = nodes.iter().filter(|node| found.iter().all(|(known, _)| known.id != node.id));
+        let missing = nodes.iter().filter(|node| found.iter().all(|(found_node, _)| found_node.id != node.id));
         Ok(v1::ReaddressResponse {
             missing: missing.map(|node| node.hostname.to_string()).collect(),
             found: found.iter().map(|(node, address)| (node.hostname.to_string(), address.clone())).collect(),
@@ -96,8 +96,8 @@ impl Api {
         for (&node, address) in addresses {
             // A node probes its own old address to find out whether it is a clone, so that address must not be
             // overridden.
-            let is_other = NodeId(node) != parts.node && view.get::<Node>(&NodeId(node).to_string()).is_some();
-            if is_other && address.parse::<SocketAddr>().is_ok() {
+            let is_peer = NodeId(node) != parts.node && view.get::<Node>(&NodeId(node).to_string()).is_some();
+            if is_peer && address.parse::<SocketAddr>().is_ok() {
                 parts.other_nodes.override_address(NodeId(node), address.clone());
             }
         }

@@ -45,13 +45,13 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
     if reader == Reader::Socket {
         return text.to_owned();
     }
-    let mut shown = rewritten(text, |document| {
+    let mut redacted = rewritten(text, |document| {
         let interpolated = document.get(INTERPOLATED_KEY).and_then(Node::as_list).unwrap_or_default();
         let interpolated = interpolated.iter().filter_map(Node::as_str).map(str::to_owned).collect();
         Redaction { interpolated, reader, pointer: String::new() }.hide(document, None, false);
     });
-    shown.extend(jaco_manifest::client_comments(text).flat_map(|line| [line, "\n"]));
-    shown
+    redacted.extend(jaco_manifest::client_comments(text).flat_map(|line| [line, "\n"]));
+    redacted
 }
 
 /// Returns `jaco.yaml`, redacted for this reader. Only the control socket sees route secrets. Comments may contain
@@ -86,10 +86,10 @@ fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
         Value::Map(entries) => {
             for entry in entries {
                 let key = entry.key.as_str();
-                let holds_secrets =
+                let contains_secrets =
                     matches!((parent, key), (_, "basic_auth" | "pre_backup" | "command") | ("request", "set"))
                         || (key.starts_with("x-") && parent != "set");
-                hide_route_secrets(&mut entry.value, key, is_secret || holds_secrets);
+                hide_route_secrets(&mut entry.value, key, is_secret || contains_secrets);
             }
         }
     }
@@ -115,31 +115,31 @@ impl Redaction {
     /// Hides what the reader may not see in a value and its children. `previous_item` precedes the value in its list,
     /// and may be an option such as `--password`. `is_environment` is whether the value belongs to an environment
     /// variable.
-    fn hide(&mut self, node: &mut Node, before: Option<&str>, is_variables: bool) {
+    fn hide(&mut self, node: &mut Node, previous_item: Option<&str>, is_environment: bool) {
         let is_interpolated = self.interpolated.contains(&self.pointer);
         match &mut node.value {
             Value::Scalar(scalar) if is_interpolated => HIDDEN.clone_into(&mut scalar.text),
-            Value::Scalar(scalar) => scalar.text = self.shown(&scalar.text, before, is_variables),
+            Value::Scalar(scalar) => scalar.text = self.redacted(&scalar.text, previous_item, is_environment),
             Value::List(items) => {
-                let mut before = None;
+                let mut previous_item = None;
                 for (index, item) in items.iter_mut().enumerate() {
                     let text = item.as_str().map(str::to_owned);
-                    self.descend(&index.to_string(), |walk| walk.hide(item, before.as_deref(), is_variables));
-                    before = text;
+                    self.descend(&index.to_string(), |walk| walk.hide(item, previous_item.as_deref(), is_environment));
+                    previous_item = text;
                 }
             }
             Value::Map(entries) => {
                 for entry in entries.iter_mut().filter(|entry| entry.key != INTERPOLATED_KEY) {
-                    let is_variables = is_variables || is_for_variables(&entry.key);
+                    let is_environment = is_environment || is_environment_key(&entry.key);
                     // These keys hold a config's content, and mount options that may include a password.
                     let is_free_text = matches!(entry.key.as_str(), "content" | "o") && self.reader == Reader::Viewer;
                     let is_hidden =
-                        is_secret_name(&entry.key) || is_free_text || is_variables && self.reader == Reader::Viewer;
+                        is_secret_name(&entry.key) || is_free_text || is_environment && self.reader == Reader::Viewer;
                     match &mut entry.value.value {
                         Value::Scalar(scalar) if is_hidden => HIDDEN.clone_into(&mut scalar.text),
                         Value::Scalar(_) | Value::List(_) | Value::Map(_) => {
                             let segment = entry.key.replace('~', "~0").replace('/', "~1");
-                            self.descend(&segment, |walk| walk.hide(&mut entry.value, None, is_variables));
+                            self.descend(&segment, |walk| walk.hide(&mut entry.value, None, is_environment));
                         }
                     }
                 }
@@ -147,28 +147,28 @@ impl Redaction {
         }
     }
 
-    fn shown(&self, text: &str, before: Option<&str>, is_variables: bool) -> String {
+    fn redacted(&self, text: &str, previous_item: Option<&str>, is_environment: bool) -> String {
         // The list form of a map: `NAME=value`.
         match (self.reader, text.split_once('=')) {
-            (Reader::Viewer, Some((name, _))) if is_variables => format!("{name}={HIDDEN}"),
-            (Reader::Viewer, _) => hide_secrets(text, before),
+            (Reader::Viewer, Some((name, _))) if is_environment => format!("{name}={HIDDEN}"),
+            (Reader::Viewer, _) => hide_secrets(text, previous_item),
             (Reader::Operator, Some((name, _))) if is_secret_name(name) => format!("{name}={HIDDEN}"),
             (Reader::Operator | Reader::Socket, _) => text.to_owned(),
         }
     }
 
-    fn descend(&mut self, segment: &str, act: impl FnOnce(&mut Self)) {
+    fn descend(&mut self, segment: &str, visit: impl FnOnce(&mut Self)) {
         let length = self.pointer.len();
         self.pointer.push('/');
         self.pointer.push_str(segment);
-        act(self);
+        visit(self);
         self.pointer.truncate(length);
     }
 }
 
 /// Returns whether the values under this key are environment variables or file contents. An `x-` key may be merged into
 /// either.
-fn is_for_variables(key: &str) -> bool {
+fn is_environment_key(key: &str) -> bool {
     matches!(key, "environment" | "args" | "content") || key.starts_with("x-")
 }
 
@@ -268,9 +268,9 @@ x-jaco-interpolated:
     fn only_the_socket_sees_the_secrets_of_routes() {
         let text = "x-users: &u [hunter2]
 routes: [{domain: a.org, basic_auth: *u, headers: {request: {set: {k: hunter2}}}}]";
-        let shown = [Reader::Socket, Reader::Operator, Reader::Viewer].map(|reader| jaco(text, reader, true));
+        let redacted = [Reader::Socket, Reader::Operator, Reader::Viewer].map(|reader| jaco(text, reader, true));
         assert_eq!(
-            shown.map(|text| (text.contains("a.org"), text.contains("hunter2"))),
+            redacted.map(|text| (text.contains("a.org"), text.contains("hunter2"))),
             [(true, true), (true, false), (true, false)]
         );
     }

@@ -34,7 +34,7 @@ impl ReportCache {
     fn find(&self, node: NodeId) -> Option<Report> {
         let mut cache = self.lock();
         let now = Instant::now();
-        cache.retain(|_, (until, _)| *until > now);
+        cache.retain(|_, (expires_at, _)| *expires_at > now);
         cache.get(&node).map(|(_, report)| Arc::clone(report))
     }
 }
@@ -55,7 +55,9 @@ impl Reports {
 pub(crate) fn is_unobserved(view: &View, desired: &ReplicaDesired) -> bool {
     view.get::<NodeStatus>(&desired.node.to_string())
         .is_some_and(|status| status.is_unresponsive() || !status.conditions().can_run)
-        && view.get::<ReplicaObserved>(desired.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
+        && view
+            .get::<ReplicaObserved>(desired.id.as_str())
+            .is_some_and(|observed| observed.state == ReplicaState::Running)
 }
 
 fn by_id(reports: Vec<v1::ReplicaReport>) -> Report {

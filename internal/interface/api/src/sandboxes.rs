@@ -17,33 +17,33 @@ use crate::response_stream::{ResponseStream, RpcResult, respond};
 #[tonic::async_trait]
 impl Sandboxes for Api {
     async fn create(&self, request: Request<v1::CreateSandboxRequest>) -> RpcResult<v1::Sandbox> {
-        let by = operator(&request)?.requester();
-        respond(async { self.parts().sandboxes()?.create(request.into_inner(), &by).await }).await
+        let requester = operator(&request)?.requester();
+        respond(async { self.parts().sandboxes()?.create(request.into_inner(), &requester).await }).await
     }
 
     async fn list(&self, request: Request<v1::ListSandboxesRequest>) -> RpcResult<v1::SandboxList> {
-        let by = operator(&request)?.requester();
-        respond(async { Ok(self.parts().sandboxes()?.list(request.get_ref(), &by)) }).await
+        let requester = operator(&request)?.requester();
+        respond(async { Ok(self.parts().sandboxes()?.list(request.get_ref(), &requester)) }).await
     }
 
     async fn get(&self, request: Request<v1::SandboxRequest>) -> RpcResult<v1::Sandbox> {
-        let by = operator(&request)?.requester();
-        respond(async { self.parts().sandboxes()?.get(&request.get_ref().id, &by).await }).await
+        let requester = operator(&request)?.requester();
+        respond(async { self.parts().sandboxes()?.get(&request.get_ref().id, &requester).await }).await
     }
 
     async fn extend(&self, request: Request<v1::ExtendSandboxRequest>) -> RpcResult<v1::Sandbox> {
-        let by = operator(&request)?.requester();
-        respond(async { self.parts().sandboxes()?.extend(request.get_ref(), &by).await }).await
+        let requester = operator(&request)?.requester();
+        respond(async { self.parts().sandboxes()?.extend(request.get_ref(), &requester).await }).await
     }
 
     async fn stop(&self, request: Request<v1::SandboxRequest>) -> RpcResult<v1::Sandbox> {
-        let by = operator(&request)?.requester();
-        respond(async { self.parts().sandboxes()?.stop(&request.get_ref().id, &by).await }).await
+        let requester = operator(&request)?.requester();
+        respond(async { self.parts().sandboxes()?.stop(&request.get_ref().id, &requester).await }).await
     }
 
     async fn remove(&self, request: Request<v1::SandboxRequest>) -> RpcResult<v1::Sandbox> {
-        let by = operator(&request)?.requester();
-        respond(async { self.parts().sandboxes()?.remove(&request.get_ref().id, &by).await }).await
+        let requester = operator(&request)?.requester();
+        respond(async { self.parts().sandboxes()?.remove(&request.get_ref().id, &requester).await }).await
     }
 
     type ExecStream = ResponseStream<v1::ExecResponse>;
@@ -56,7 +56,7 @@ impl Sandboxes for Api {
         let (input, failure) = split_failure(messages.map_ok(Some).boxed());
         let started = respond(async { self.parts().sandboxes()?.exec(start, input, &caller.requester()).await });
         let responses = started.await?.into_inner().map_err(move |error| {
-            let _held_until_the_end = &permit;
+            let _keep_permit = &permit;
             to_status(&error)
         });
         Ok(Response::new(Box::pin(ExecResponses { responses: responses.boxed(), failure })))

@@ -19,7 +19,7 @@ impl Api {
         caller: &Identity,
         id: Option<v1::RequestId>,
     ) -> Result<Commit, UserError> {
-        let id = self.current_view().await.and(request_id(id))?;
+        let id = self.linearizable_view().await.and(request_id(id))?;
         let commit =
             command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await;
         commit.map_err(|error| caller.redact_owner(error))

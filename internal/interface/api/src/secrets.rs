@@ -1,6 +1,6 @@
 //! Serves `Secrets`, `Registry` and `NodeLabels`: manages secrets, registry credentials and node labels.
 
-use jaco_controlplane::{RecordChange, find_node, users_of_secret};
+use jaco_controlplane::{RecordChange, find_node, specs_using_secret};
 use jaco_proto::v1;
 use jaco_proto::v1::node_labels_server::NodeLabels;
 use jaco_proto::v1::registry_server::Registry;
@@ -88,7 +88,7 @@ impl Secrets for Api {
             let view = self.view_for(&caller)?;
             let summary = |secret: &Secret| {
                 let mut deployments: Vec<String> =
-                    users_of_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();
+                    specs_using_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();
                 deployments.dedup();
                 v1::SecretSummary { name: secret.name.to_string(), updated_at_ms: secret.updated_at_ms, deployments }
             };
@@ -131,7 +131,7 @@ impl Registry for Api {
         let caller = operator(&request)?;
         respond(async {
             let request = request.into_inner();
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let name = registry_key(&request.name)?;
             self.change_record(RecordChange::Logout(name.clone()), &caller, request.request_id).await?;
             Ok(v1::RemoveResponse { removed: view.get::<RegistryCredential>(&name).is_some(), name })

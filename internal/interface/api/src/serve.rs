@@ -166,7 +166,7 @@ where
         .layer(ScrapeLayer::new(api.clone()))
         .add_routes(services(&api))
         .serve_with_incoming_shutdown(connections.map(io::Result::Ok), stop.clone().cancelled_owned());
-    let drained = async {
+    let grace_period_elapsed = async {
         stop.cancelled().await;
         tokio::time::sleep(limits.shutdown_grace_period).await;
     };
@@ -178,7 +178,7 @@ where
     tokio::select! {
         result = run_together(server, accepting) => result,
         // Endless streams must not prevent the daemon from stopping.
-        () = drained => Ok(()),
+        () = grace_period_elapsed => Ok(()),
         () = reauthorizing => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ use jaco_identity::{LoginCode, RemoteIdentity, TokenHash};
 use jaco_proto::DASHBOARD_PREFIX;
 use jaco_state::View;
 use jaco_types::{CLUSTER_KEY, DashboardLogin, DashboardSite, ErrorCode, UserError};
-use jaco_web::login::{self, HasLogin};
+use jaco_web::login::{self, HasSession};
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Layer, ServiceExt};
@@ -69,7 +69,7 @@ impl Site {
         let path = head.uri.path().to_owned();
         let result = match gate::classify(&head, serves_api) {
             Ok(RequestKind::HttpApi) => Ok(self.forward(Request::from_parts(head, body), client).await),
-            Ok(RequestKind::Page(cookie)) => self.show(head, body, client, cookie).await,
+            Ok(RequestKind::Page(cookie)) => self.serve_page(head, body, client, cookie).await,
             Ok(RequestKind::LoginPage) => Ok(login::page(StatusCode::OK, None)),
             Ok(RequestKind::LogIn) => {
                 Ok(self.log_in(&body, client).await.unwrap_or_else(|error| login::error_page(&error)))
@@ -88,7 +88,7 @@ impl Site {
         reply.unwrap_or_else(|never| match never {})
     }
 
-    async fn show(
+    async fn serve_page(
         &self,
         head: Parts,
         body: Bytes,
@@ -101,12 +101,12 @@ impl Site {
         if let Some(accepted) = head.headers.get(header::ACCEPT) {
             request = request.header(header::ACCEPT, accepted);
         }
-        let request = request.extension(LoginCookie(cookie)).extension(HasLogin).body(body);
-        let no_page = || UserError::new(ErrorCode::Usage, "invalid page URL");
-        let request = request.map_err(|_| no_page())?;
+        let request = request.extension(LoginCookie(cookie)).extension(HasSession).body(body);
+        let invalid_page = || UserError::new(ErrorCode::Usage, "invalid page URL");
+        let request = request.map_err(|_| invalid_page())?;
         // The cookie must grant access to pages only.
         if !jaco_web::serves(request.uri().path()) {
-            return Err(no_page());
+            return Err(invalid_page());
         }
         let reply = self.forward(request, client).await;
         if reply.status() == StatusCode::UNAUTHORIZED {
@@ -117,7 +117,7 @@ impl Site {
 
     async fn log_in(&self, form: &[u8], client: IpAddr) -> Result<Response<Body>, UserError> {
         self.api.call_limits().anonymous.count_call(client, tokio::time::Instant::now())?;
-        let code = LoginCode::parse(&login::code_in(form)).ok_or_else(logins::invalid_link)?.hash();
+        let code = LoginCode::parse(&login::parse_code(form)).ok_or_else(logins::invalid_link)?.hash();
         let cookie = jaco_client::secrets::new_token()?;
         self.api
             .commit_login(|view, now_ms| logins::log_in(view, &code, &cookie.hash(), client, now_ms).map(Some))

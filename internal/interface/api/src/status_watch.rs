@@ -57,11 +57,11 @@ impl Api {
             problems_checked_at: Instant::now(),
             _permit: permit,
         };
-        let later = stream::try_unfold(watch, |mut watch| async move {
+        let updates = stream::try_unfold(watch, |mut watch| async move {
             let status = watch.next().await.map_err(|error| to_status(&error))?;
             Ok(status.map(|status| (status, watch)))
         });
-        Ok(Box::pin(stream::iter([Ok(first)]).chain(later)))
+        Ok(Box::pin(stream::iter([Ok(first)]).chain(updates)))
     }
 }
 
@@ -110,9 +110,9 @@ impl StatusWatch {
             is_changed = match timeout(delay, self.watcher.next()).await {
                 Ok(event) => {
                     let event = event?;
-                    let is_shown = is_shown(&event, &self.request.deployment);
-                    must_coalesce = is_shown && may_change_traffic(&event);
-                    is_shown
+                    let affects_status = affects_status(&event, &self.request.deployment);
+                    must_coalesce = affects_status && may_change_traffic(&event);
+                    affects_status
                 }
                 Err(_) if stale_ms(&*self.api.parts().consensus).is_some() != self.sent.is_stale => true,
                 Err(_) => self.have_problems_changed().await,
@@ -122,7 +122,7 @@ impl StatusWatch {
             && let Ok(event) = timeout_at(self.rendered_at + COALESCE_WINDOW, self.watcher.next()).await
         {
             let event = event?;
-            must_coalesce = is_shown(&event, &self.request.deployment) && may_change_traffic(&event);
+            must_coalesce = affects_status(&event, &self.request.deployment) && may_change_traffic(&event);
         }
         if must_coalesce {
             let replicas = self.api.parts().store.view().count::<ReplicaDesired>();
@@ -148,7 +148,7 @@ fn review_at_ms(status: &v1::StatusResponse) -> Option<u64> {
 }
 
 /// Returns whether the event may change the status of this deployment. An empty name means all deployments.
-fn is_shown(event: &Event, deployment: &str) -> bool {
+fn affects_status(event: &Event, deployment: &str) -> bool {
     let batch = match event {
         Event::Snapshot(_) => return true,
         Event::Batch(batch) => batch,
@@ -178,7 +178,7 @@ fn may_change_traffic(event: &Event) -> bool {
     let keeps_traffic = |change: &Change| match (change.before::<ReplicaObserved>(), change.after::<ReplicaObserved>())
     {
         (Some(before), Some(after)) => ReplicaObserved { details: after.details.clone(), ..before.clone() } == *after,
-        (Some(gone), None) => gone.endpoints.is_empty() && gone.outgoing.is_none(),
+        (Some(removed), None) => removed.endpoints.is_empty() && removed.outgoing.is_none(),
         (None, _) => false,
     };
     match event {

@@ -32,7 +32,7 @@ impl Identity {
         if is_named || self.deployments.original_of(deployment).is_none() {
             return 0;
         }
-        let revisions = view.list::<DeploymentRevision>().filter(|kept| kept.deployment.as_str() == deployment);
+        let revisions = view.list::<DeploymentRevision>().filter(|stored| stored.deployment.as_str() == deployment);
         let issued_at_ms = view.get::<Token>(&self.name).map(|token| token.issued_at_ms);
         revisions.map(|revision| revision.applied_at_ms).chain(issued_at_ms).min().unwrap_or(u64::MAX)
     }
@@ -69,16 +69,17 @@ impl Api {
     /// Returns whether a caller may use a blob: one of its deployments contains it, or it uploaded the content to this
     /// node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
-        let limit = &caller.deployments;
-        if !limit.is_limited() {
+        let scope = &caller.deployments;
+        if !scope.is_limited() {
             return true;
         }
-        let has_sent_it = self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&limit.to_string(), blob));
-        if has_sent_it {
+        let has_uploaded = self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&scope.to_string(), blob));
+        if has_uploaded {
             return true;
         }
-        let mut own_revisions = view.list::<DeploymentRevision>().filter(|revision| limit.allows(&revision.deployment));
-        own_revisions.any(|revision| revision.spec.blobs().contains(blob))
+        let mut scoped_revisions =
+            view.list::<DeploymentRevision>().filter(|revision| scope.allows(&revision.deployment));
+        scoped_revisions.any(|revision| revision.spec.blobs().contains(blob))
     }
 
     /// Checks that the caller may use all these blobs.

@@ -62,13 +62,18 @@ fn new_token(request: &v1::IssueTokenRequest) -> Result<(NewToken, Option<Certif
 }
 
 impl Api {
-    async fn issue(&self, request: v1::IssueTokenRequest, by: &Identity) -> Result<v1::IssueTokenResponse, UserError> {
+    async fn issue(
+        &self,
+        request: v1::IssueTokenRequest,
+        caller: &Identity,
+    ) -> Result<v1::IssueTokenResponse, UserError> {
         let id = request_id(request.request_id.clone())?;
         let issued = async {
             let (token, csr) = new_token(&request)?;
             let role = token.role;
             let enrollment = self.parts().enrollment()?;
-            let (issued_at_ms, certificate) = enrollment.issue_token(token, csr.as_ref(), &by.requester(), id).await?;
+            let (issued_at_ms, certificate) =
+                enrollment.issue_token(token, csr.as_ref(), &caller.requester(), id).await?;
             Ok(v1::IssueTokenResponse {
                 identity: request.identity.clone(),
                 issued_at_ms,
@@ -102,7 +107,7 @@ impl Api {
     }
 }
 
-fn wire(token: &Token) -> v1::OperatorToken {
+fn token_to_wire(token: &Token) -> v1::OperatorToken {
     v1::OperatorToken {
         identity: token.identity.to_string(),
         role: v1::Role::from(token.role).into(),
@@ -116,10 +121,10 @@ fn wire(token: &Token) -> v1::OperatorToken {
 #[tonic::async_trait]
 impl Tokens for Api {
     async fn issue(&self, request: Request<v1::IssueTokenRequest>) -> RpcResult<v1::IssueTokenResponse> {
-        let by = operator(&request)?;
+        let caller = operator(&request)?;
         respond(async {
             self.view()?;
-            Api::issue(self, request.into_inner(), &by).await
+            Api::issue(self, request.into_inner(), &caller).await
         })
         .await
     }
@@ -168,9 +173,10 @@ impl Tokens for Api {
             self.view()?;
             let mut ended = 0;
             let plan = |view: &View, now_ms| {
-                let own = Vec::from_iter(view.list::<DashboardLogin>().filter(|login| *login.identity == *caller));
-                ended = own.iter().filter(|login| !login.is_link && now_ms < login.expires_at_ms).count();
-                Ok(logins::log_out(view, &own))
+                let caller_logins =
+                    Vec::from_iter(view.list::<DashboardLogin>().filter(|login| *login.identity == *caller));
+                ended = caller_logins.iter().filter(|login| !login.is_link && now_ms < login.expires_at_ms).count();
+                Ok(logins::log_out(view, &caller_logins))
             };
             self.commit_login(plan).await?;
             Ok(v1::EndLoginsResponse { ended: u32::try_from(ended).unwrap_or(u32::MAX) })
@@ -181,7 +187,7 @@ impl Tokens for Api {
     async fn list(&self, request: Request<v1::ListTokensRequest>) -> RpcResult<v1::ListTokensResponse> {
         identity(&request)?;
         respond(async {
-            let tokens = self.view()?.list::<Token>().map(wire).collect();
+            let tokens = self.view()?.list::<Token>().map(token_to_wire).collect();
             Ok(v1::ListTokensResponse { tokens })
         })
         .await

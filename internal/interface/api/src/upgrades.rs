@@ -13,7 +13,7 @@ use crate::response_stream::{RpcResult, respond};
 
 impl Api {
     async fn upgrade_step(&self, step: UpgradeStep, identity: &str) -> Result<v1::UpgradeStepResponse, UserError> {
-        self.current_view().await?;
+        self.linearizable_view().await?;
         step.commit(&*self.parts().store, identity).await.map(|()| v1::UpgradeStepResponse {})
     }
 }
@@ -54,7 +54,7 @@ impl Upgrades for Api {
 
     async fn get(&self, _: Request<v1::GetUpgradeRequest>) -> RpcResult<v1::GetUpgradeResponse> {
         respond(async {
-            let view = self.current_view().await?;
+            let view = self.linearizable_view().await?;
             let upgrade = view.get::<Upgrade>(CLUSTER_KEY).cloned().map(|upgrade| {
                 let UpgradeOutcome { from, to, code, message } = upgrade.outcome;
                 let code = code.map(|code| code.to_string()).unwrap_or_default();

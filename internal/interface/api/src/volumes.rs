@@ -2,8 +2,8 @@
 
 mod command;
 mod copies;
+mod legacy_exec;
 mod messages;
-mod through_exec;
 mod unlisted;
 
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -30,12 +30,12 @@ impl Watch for Api {
             let request = request.into_inner();
             self.view()?;
             let filter = Filter::new(&request, caller.local)?;
-            let from = match request.since {
+            let resume_from = match request.since {
                 Some(cursor) => WatchFrom::After(Cursor { incarnation: cursor.incarnation, index: cursor.index }),
                 None => WatchFrom::Now,
             };
             let permit = self.call_limits().watches.take(&caller)?;
-            let watcher = self.parts().store.watch_client(from).map_err(|error| error.user_error())?;
+            let watcher = self.parts().store.watch_client(resume_from).map_err(|error| error.user_error())?;
             let subscription = Subscription { watcher, filter, resync: None, _permit: permit };
             let messages = futures_util::stream::unfold(subscription, |mut subscription| async move {
                 subscription.next().await.map(|message| (Ok(message), subscription))
@@ -51,11 +51,11 @@ struct Filter {
     kinds: BTreeSet<u32>,
     deployment: Option<String>,
     /// Whether the subscriber is connected to the control socket.
-    local: bool,
+    is_local: bool,
 }
 
 impl Filter {
-    fn new(request: &v1::SubscribeRequest, local: bool) -> Result<Self, UserError> {
+    fn new(request: &v1::SubscribeRequest, is_local: bool) -> Result<Self, UserError> {
         let mut kinds = BTreeSet::new();
         for name in &request.kinds {
             let kind = Kind::ALL.iter().find(|kind| kind.as_str() == name).ok_or_else(|| {
@@ -65,7 +65,7 @@ impl Filter {
             kinds.insert(*kind as u32);
         }
         let deployment = (!request.deployment.is_empty()).then(|| request.deployment.clone());
-        Ok(Filter { kinds, deployment, local })
+        Ok(Filter { kinds, deployment, is_local })
     }
 
     fn accepts(&self, kind: u32, record: &Record) -> bool {
@@ -73,8 +73,8 @@ impl Filter {
         let visibility = Kind::from_number(kind).map_or(Visibility::Hidden, |kind| kind.rules().visibility);
         let is_visible = match visibility {
             Visibility::Hidden => false,
-            Visibility::ControlSocket => self.local,
-            Visibility::Shown => true,
+            Visibility::ControlSocket => self.is_local,
+            Visibility::Readable => true,
         };
         is_visible
             && (self.kinds.is_empty() || self.kinds.contains(&kind))
@@ -106,7 +106,7 @@ impl Subscription {
             let cursor = self.watcher.cursor();
             let cursor = v1::Cursor { incarnation: cursor.incarnation, index: cursor.index };
             match event {
-                Event::Snapshot(view) => self.resync = Some(Resync { view, cursor, from: (0, Arc::from("")) }),
+                Event::Snapshot(view) => self.resync = Some(Resync { view, cursor, resume_from: (0, Arc::from("")) }),
                 Event::Batch(batch) => {
                     let changes: Vec<v1::Change> = batch
                         .changes
@@ -135,7 +135,7 @@ struct Resync {
     view: View,
     cursor: v1::Cursor,
     /// The kind and key of the first unsent record.
-    from: (u32, Arc<str>),
+    resume_from: (u32, Arc<str>),
 }
 
 impl Resync {
@@ -144,7 +144,7 @@ impl Resync {
         let mut entities = Vec::new();
         let mut bytes = 0;
         let mut rest = None;
-        for record in self.view.records_from(self.from.0, &self.from.1) {
+        for record in self.view.records_from(self.resume_from.0, &self.resume_from.1) {
             if !filter.accepts(record.kind, record) {
                 continue;
             }
@@ -158,7 +158,10 @@ impl Resync {
         }
         let resync = v1::Resync { entities, more: rest.is_some() };
         let event = Some(v1::subscribe_response::Event::Resync(resync));
-        (v1::SubscribeResponse { cursor: Some(self.cursor), event }, rest.map(|from| Resync { from, ..self }))
+        (
+            v1::SubscribeResponse { cursor: Some(self.cursor), event },
+            rest.map(|resume_from| Resync { resume_from, ..self }),
+        )
     }
 }
 

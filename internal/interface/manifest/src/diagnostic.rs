@@ -23,7 +23,7 @@ pub enum Severity {
 const MAX_FIELD_BYTES: usize = 256;
 
 /// Maximum number of diagnostics that one parsing step keeps, so that a malicious file cannot exhaust memory.
-pub(crate) const MAX_PROBLEMS: usize = 1_000;
+pub(crate) const MAX_STEP_DIAGNOSTICS: usize = 1_000;
 
 /// An error, warning or note about a manifest.
 #[derive(Debug, Clone, PartialEq)]

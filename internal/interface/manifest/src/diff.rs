@@ -135,7 +135,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     let spec = side.spec;
     let interpolated = interpolated_fields(side.compose_yaml);
     let mut objects = BTreeMap::new();
-    let none = Secrets::default();
+    let no_secrets = Secrets::default();
     let mut deployment = Fields::new();
     if let Some(email) = &spec.acme_email {
         deployment.insert("acme_email".to_owned(), visible(email.clone()));
@@ -183,12 +183,12 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         objects.insert((kind, name.to_string()), fields);
     }
     for (name, network) in &spec.networks {
-        objects.insert(("network", name.to_string()), fields(network, &none));
+        objects.insert(("network", name.to_string()), fields(network, &no_secrets));
     }
     for (name, volume) in &spec.volumes {
         objects.insert(
             ("volume", name.to_string()),
-            fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &none),
+            fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &no_secrets),
         );
     }
     for (key, secret) in &spec.secrets {
@@ -202,7 +202,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     }
     for route in &spec.routes {
         let path = if route.path.is_empty() { "/" } else { &route.path };
-        let mut fields = fields(route, &none);
+        let mut fields = fields(route, &no_secrets);
         fields.insert("tls".to_owned(), visible(route.tls.as_str().to_owned()));
         objects.insert(("route", format!("{}{path}", route.domain)), fields);
     }
@@ -277,18 +277,18 @@ fn collect(path: &str, value: &Value, secrets: &Secrets<'_>, fields: &mut Fields
         }
         Value::Null => {}
         Value::String(text) => {
-            let shown = (!secrets.hide(path)).then(|| hide_secrets(text, None));
+            let shown = (!secrets.is_secret(path)).then(|| hide_secrets(text, None));
             fields.insert(path.to_owned(), FieldValue { text: text.clone(), shown });
         }
         Value::Object(_) | Value::Array(_) | Value::Bool(_) | Value::Number(_) => {
-            let shown = (!secrets.hide(path)).then(|| compose_syntax::value(path, &without_secrets(value)));
+            let shown = (!secrets.is_secret(path)).then(|| compose_syntax::value(path, &redact_arguments(value)));
             fields.insert(compose_syntax::field(path).to_owned(), FieldValue { text: value.to_string(), shown });
         }
     }
 }
 
 /// Redacts the secrets in an argument list. Returns any other value unchanged.
-fn without_secrets(value: &Value) -> Value {
+fn redact_arguments(value: &Value) -> Value {
     let Value::Array(items) = value else { return value.clone() };
     let before = std::iter::once(None).chain(items.iter().map(Value::as_str));
     let shown = items.iter().zip(before).map(|(item, before)| match item {
@@ -308,7 +308,7 @@ struct Secrets<'a> {
 }
 
 impl Secrets<'_> {
-    fn hide(&self, path: &str) -> bool {
+    fn is_secret(&self, path: &str) -> bool {
         let (field, name) = path.split_once('.').unwrap_or((path, ""));
         match field {
             "environment" => self.variables.contains(name) || is_secret_name(name),

@@ -51,7 +51,7 @@ pub struct EnvFile {
 /// Maximum size of an env file, in bytes. The same limit applies to the total size of its interpolated values.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// Parses an env file. Variable references are resolved with `outer` first, then from earlier lines of the same file.
+/// Parses an env file. Variable references are resolved with `override_lookup` first, then from earlier lines of the same file.
 ///
 /// # Errors
 /// `parse_failed`, with file and line, for each invalid line; `request_too_large` if [`MAX_BYTES`] is exceeded.
@@ -59,19 +59,19 @@ pub fn parse(
     file: &str,
     text: &[u8],
     format: Format,
-    outer: &dyn Fn(&str) -> Option<String>,
+    override_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<EnvFile, Vec<Diagnostic>> {
-    parse_after(file, text, format, outer, &|_| None)
+    parse_with_fallback(file, text, format, override_lookup, &|_| None)
 }
 
 /// Like [`parse`], for a file that follows other env files. `fallback_lookup` looks up a variable in those files, and
 /// has the lowest precedence.
-pub(crate) fn parse_after(
+pub(crate) fn parse_with_fallback(
     file: &str,
     text: &[u8],
     format: Format,
-    outer: &dyn Fn(&str) -> Option<String>,
-    before: &dyn Fn(&str) -> Option<String>,
+    override_lookup: &dyn Fn(&str) -> Option<String>,
+    fallback_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<EnvFile, Vec<Diagnostic>> {
     let file: Arc<str> = Arc::from(file);
     let at = |line: usize| Position { file: Arc::clone(&file), line, column: 1 };
@@ -82,7 +82,7 @@ pub(crate) fn parse_after(
     let is_utf8 = std::str::from_utf8(text).is_ok();
     let text = String::from_utf8_lossy(text).replace("\r\n", "\n");
     let result = match format {
-        Format::Dotenv => reader::dotenv(&text, outer, before),
+        Format::Dotenv => reader::dotenv(&text, override_lookup, fallback_lookup),
         Format::Raw => reader::raw(&text),
     };
     // Invalid UTF-8 is harmless in comments.

@@ -3,7 +3,7 @@
 use crate::envfile::{self, Format};
 use crate::interpolate::{MAX_EXPANSION_BYTES, Template};
 use crate::model::Options;
-use crate::yaml::{Budget, emit, load, same};
+use crate::yaml::{Budget, emit, is_equivalent, load};
 use crate::{MapFiles, ProjectRequest, SourceNames, check, resolve};
 
 /// The prefix of the line that starts each file of a project. The file's path follows it.
@@ -23,7 +23,7 @@ fn fuzz_yaml() {
             let text = emit(&node);
             let budget = Budget { text_bytes: usize::MAX, ..Budget::default() };
             match load("fuzz", text.as_bytes(), budget) {
-                Ok(again) => assert!(same(&node, &again), "another tree: {text}"),
+                Ok(again) => assert!(is_equivalent(&node, &again), "another tree: {text}"),
                 Err(problems) => panic!("what was written does not load: {problems:?}\n{text}"),
             }
         }

@@ -17,7 +17,7 @@ use jaco_types::ErrorCode;
 
 pub use template::{Expanded, Problem, Template};
 
-use crate::diagnostic::{Diagnostic, Diagnostics, MAX_PROBLEMS, Severity};
+use crate::diagnostic::{Diagnostic, Diagnostics, MAX_STEP_DIAGNOSTICS, Severity};
 use crate::yaml::{Node, Position, Value, quote};
 
 /// The project variables, by name.
@@ -39,7 +39,7 @@ pub struct Interpolator {
     pub(crate) suggested_env_file: String,
     /// Unset variables that already produced a warning.
     warned: BTreeSet<String>,
-    /// The number of errors so far. Only the first [`MAX_PROBLEMS`] are reported.
+    /// The number of errors so far. Only the first [`MAX_STEP_DIAGNOSTICS`] are reported.
     error_count: usize,
     bytes_left: usize,
 }
@@ -76,7 +76,7 @@ impl Interpolator {
                             && let Some(error) =
                                 unset_source_error(&scalar.text, &expanded, path, &self.suggested_env_file)
                         {
-                            diagnostics.push(error.at(&node.at).field(dotted(path)));
+                            diagnostics.push(error.at(&node.at).field(dotted_path(path)));
                             return;
                         }
                         self.warn(&expanded, &node.at, path, diagnostics);
@@ -86,8 +86,8 @@ impl Interpolator {
                     }
                     Err(problem) => {
                         self.error_count += 1;
-                        if self.error_count <= MAX_PROBLEMS {
-                            diagnostics.push(report(&problem, &node.at, path, &self.suggested_env_file));
+                        if self.error_count <= MAX_STEP_DIAGNOSTICS {
+                            diagnostics.push(to_diagnostic(&problem, &node.at, path, &self.suggested_env_file));
                         }
                     }
                 }
@@ -124,7 +124,7 @@ impl Interpolator {
 
     fn warn(&mut self, expanded: &Expanded, at: &Position, path: &[String], diagnostics: &mut Diagnostics) {
         for name in &expanded.unset {
-            if self.warned.len() < MAX_PROBLEMS && self.warned.insert(name.clone()) {
+            if self.warned.len() < MAX_STEP_DIAGNOSTICS && self.warned.insert(name.clone()) {
                 let message = format!(
                     "variable {} is not set and defaults to an empty string; set it in {}, add a default \
                      (`${{{name}:-value}}`), or write `$${name}` to leave it to a shell in the container",
@@ -133,7 +133,7 @@ impl Interpolator {
                 );
                 let mut diagnostic = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
                 diagnostic.details.insert("variable".to_owned(), name.clone());
-                diagnostics.push(diagnostic.at(at).field(dotted(path)));
+                diagnostics.push(diagnostic.at(at).field(dotted_path(path)));
             }
         }
     }
@@ -164,12 +164,12 @@ fn unset_source_error(
     Some(error)
 }
 
-fn report(problem: &Problem, at: &Position, path: &[String], suggested_env_file: &str) -> Diagnostic {
+fn to_diagnostic(problem: &Problem, at: &Position, path: &[String], suggested_env_file: &str) -> Diagnostic {
     let code = match problem {
         Problem::TooLong { .. } => ErrorCode::RequestTooLarge,
         Problem::Required { .. } | Problem::Syntax { .. } => ErrorCode::ValidationFailed,
     };
-    let mut diagnostic = Diagnostic::new(Severity::Error, code, problem.to_string()).at(at).field(dotted(path));
+    let mut diagnostic = Diagnostic::new(Severity::Error, code, problem.to_string()).at(at).field(dotted_path(path));
     if let [first, service, ..] = path
         && first == "services"
     {
@@ -189,7 +189,7 @@ fn report(problem: &Problem, at: &Position, path: &[String], suggested_env_file:
 }
 
 /// Joins path segments: `services`, `web`, `ports`, `[0]` becomes `services.web.ports[0]`.
-fn dotted(path: &[String]) -> String {
+fn dotted_path(path: &[String]) -> String {
     let mut text = String::new();
     for segment in path {
         if !text.is_empty() && !segment.starts_with('[') {

@@ -103,14 +103,14 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "environment" => {
                 file.environment = read::text(&mut report, &value).map(|path| (path, value.node.at.clone()));
             }
-            "acme" => acme = switch(&mut report, &value).unwrap_or(true),
+            "acme" => acme = on_off(&mut report, &value).unwrap_or(true),
             "acme_email" => email = Some(value),
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
             // The client has already applied these two keys.
             "reading" => _ = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str),
-            "shell_variables" => _ = switch(&mut report, &value),
+            "shell_variables" => _ = on_off(&mut report, &value),
             "routes" => routes = Some(value),
             "sandboxes" => sandboxes = Some(value),
             _ => file.services = services::read(&mut report, &value),
@@ -133,17 +133,17 @@ fn deployment(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeploymentNa
 }
 
 fn seeds(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SeedChoice> {
-    let word_of = |choice| if choice == SeedChoice::Merge { "merge" } else { "keep" };
+    let choice_name = |choice| if choice == SeedChoice::Merge { "merge" } else { "keep" };
     let mut seeds = BTreeMap::new();
     for entry in report.entries(field) {
-        let choice = read::variant(report, &field.child(entry), [SeedChoice::Merge, SeedChoice::Keep], word_of);
+        let choice = read::variant(report, &field.child(entry), [SeedChoice::Merge, SeedChoice::Keep], choice_name);
         seeds.extend(choice.map(|choice| (normalize(&entry.key), choice)));
     }
     seeds
 }
 
 /// Parses `on`, `off` or any other spelling of a boolean.
-fn switch(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
+fn on_off(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
     let text = read::text(report, field)?;
     let value = crate::reading::scalar::parse_bool(&text);
     if value.is_none() {

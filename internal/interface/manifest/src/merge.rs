@@ -21,62 +21,64 @@ use rules::Rule;
 
 /// Merges `overlay` on top of `base`. `path` is the key path of both values and selects the merge rule: it is empty for
 /// whole documents, and `["services", "web"]` for a service.
-pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
-    match (base.tag, over.tag) {
-        (_, MergeTag::Reset | MergeTag::Override) => return over,
-        (MergeTag::Reset, MergeTag::None) => return Node { tag: MergeTag::Override, ..over },
+pub(crate) fn merge(base: Node, overlay: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
+    match (base.tag, overlay.tag) {
+        (_, MergeTag::Reset | MergeTag::Override) => return overlay,
+        (MergeTag::Reset, MergeTag::None) => return Node { tag: MergeTag::Override, ..overlay },
         (MergeTag::None | MergeTag::Override, MergeTag::None) => {}
     }
     let tag = base.tag;
     let segments: Vec<&str> = path.iter().map(String::as_str).collect();
     let rule = rules::rule(&segments);
-    let (base, over) = match rule {
-        Rule::Replace => return if over.is_null() { base } else { Node { tag, ..over } },
-        Rule::KeyValue { bare } => match (key_value(base, bare), key_value(over, bare)) {
-            (Ok(base), Ok(over)) => return Node { tag, ..replace_keys(base, over) },
-            (Ok(base) | Err(base), Ok(over) | Err(over)) => (base, over),
+    let (base, overlay) = match rule {
+        Rule::Replace => return if overlay.is_null() { base } else { Node { tag, ..overlay } },
+        Rule::KeyValue { bare } => match (key_value(base, bare), key_value(overlay, bare)) {
+            (Ok(base), Ok(overlay)) => return Node { tag, ..replace_keys(base, overlay) },
+            (Ok(base) | Err(base), Ok(overlay) | Err(overlay)) => (base, overlay),
         },
-        Rule::Sequence => (sequence(base), sequence(over)),
-        Rule::DependsOn => (rules::depends_on_map(base), rules::depends_on_map(over)),
-        Rule::Networks => (rules::network_map(base), rules::network_map(over)),
-        Rule::Build => (rules::build_map(base), rules::build_map(over)),
-        Rule::Logging if rules::drivers_differ(&base, &over) => return Node { tag, ..over },
-        Rule::Ulimit if base.as_map().is_none() || over.as_map().is_none() => return Node { tag, ..over },
-        Rule::Subnets => return Node { tag, ..rules::subnets(base, over, path, diagnostics) },
-        Rule::General | Rule::Logging | Rule::Ulimit => (base, over),
+        Rule::Sequence => (sequence(base), sequence(overlay)),
+        Rule::DependsOn => (rules::depends_on_map(base), rules::depends_on_map(overlay)),
+        Rule::Networks => (rules::network_map(base), rules::network_map(overlay)),
+        Rule::Build => (rules::build_map(base), rules::build_map(overlay)),
+        Rule::Logging if rules::drivers_differ(&base, &overlay) => return Node { tag, ..overlay },
+        Rule::Ulimit if base.as_map().is_none() || overlay.as_map().is_none() => return Node { tag, ..overlay },
+        Rule::Subnets => return Node { tag, ..rules::merge_subnets(base, overlay, path, diagnostics) },
+        Rule::General | Rule::Logging | Rule::Ulimit => (base, overlay),
     };
-    Node { tag, ..general(base, over, path, diagnostics) }
+    Node { tag, ..merge_general(base, overlay, path, diagnostics) }
 }
 
-fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
-    if over.is_null() {
+fn merge_general(base: Node, overlay: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
+    if overlay.is_null() {
         return base;
     }
     if base.is_null() {
-        return over;
+        return overlay;
     }
     let base_kind = base.kind();
-    let over_kind = over.kind();
-    let over_at = over.at.clone();
-    match (base.value, over.value) {
-        (Value::Map(entries), Value::Map(over)) => Node::map(merge_entries(entries, over, path, diagnostics), &base.at),
-        (Value::List(mut items), Value::List(over)) => {
-            items.extend(over);
+    let overlay_kind = overlay.kind();
+    let overlay_at = overlay.at.clone();
+    match (base.value, overlay.value) {
+        (Value::Map(entries), Value::Map(overlay)) => {
+            Node::map(merge_entries(entries, overlay, path, diagnostics), &base.at)
+        }
+        (Value::List(mut items), Value::List(overlay)) => {
+            items.extend(overlay);
             Node::list(items, &base.at)
         }
         (Value::Scalar(_), Value::Scalar(scalar)) => {
-            Node { value: Value::Scalar(scalar), at: over_at, tag: MergeTag::None }
+            Node { value: Value::Scalar(scalar), at: overlay_at, tag: MergeTag::None }
         }
         // The long syntax of a key may replace its short syntax, such as a device list over `gpus: all`.
         (Value::Scalar(_), value @ (Value::List(_) | Value::Map(_))) => {
-            Node { value, at: over_at, tag: MergeTag::None }
+            Node { value, at: overlay_at, tag: MergeTag::None }
         }
         (value @ (Value::List(_) | Value::Map(_)), Value::Scalar(_) | Value::List(_) | Value::Map(_)) => {
             let location = format!("{}:{}", base.at.file, base.at.line);
             let message =
-                format!("cannot merge {over_kind} over {base_kind} ({location}); use `!override` to replace it");
+                format!("cannot merge {overlay_kind} over {base_kind} ({location}); use `!override` to replace it");
             let error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
-            diagnostics.push(error.at(&over_at).field(path.join(".")));
+            diagnostics.push(error.at(&overlay_at).field(path.join(".")));
             Node { value, at: base.at, tag: MergeTag::None }
         }
     }
@@ -84,13 +86,13 @@ fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Dia
 
 fn merge_entries(
     base: Vec<Entry>,
-    over: Vec<Entry>,
+    overlay: Vec<Entry>,
     path: &mut Vec<String>,
     diagnostics: &mut Diagnostics,
 ) -> Vec<Entry> {
     let mut index: HashMap<String, usize> = base.iter().enumerate().map(|(i, e)| (e.key.clone(), i)).collect();
     let mut result: Vec<Entry> = base;
-    for entry in over {
+    for entry in overlay {
         let Some(existing) = index.get(&entry.key).and_then(|i| result.get_mut(*i)) else {
             index.insert(entry.key.clone(), result.len());
             result.push(entry);
@@ -153,9 +155,9 @@ fn pair(scalar: &Scalar, at: &Position, bare: BareValue) -> Entry {
 }
 
 /// Replaces entries of `base` with the entries of `overlay` that have the same key, even if the new value is null.
-fn replace_keys(base: Node, over: Node) -> Node {
-    let (Value::Map(mut result), Value::Map(entries), at) = (base.value, over.value, base.at) else {
-        return Node::null(&over.at);
+fn replace_keys(base: Node, overlay: Node) -> Node {
+    let (Value::Map(mut result), Value::Map(entries), at) = (base.value, overlay.value, base.at) else {
+        return Node::null(&overlay.at);
     };
     let mut index: HashMap<String, usize> = result.iter().enumerate().map(|(i, e)| (e.key.clone(), i)).collect();
     for entry in entries {

@@ -26,7 +26,7 @@ mod service;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod top;
+mod top_level;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,29 +74,30 @@ pub fn build(
     let mut report = Report::new(diagnostics);
     let root = Field::root(compose);
     let mut sections = Sections::read(&mut report, &root);
-    sections.compare_name(&mut report, jaco);
+    sections.note_ignored_name(&mut report, jaco);
     sections.override_services(&mut report, jaco);
     let networks = sections.networks(&mut report);
     let volumes = sections.volumes(&mut report);
-    let used = sections.drafts.values().flat_map(|placed| placed.draft.secrets.clone()).collect();
-    let builds = sections.drafts.values().filter_map(|placed| placed.draft.build.as_ref());
+    let used = sections.drafts.values().flat_map(|service_entry| service_entry.draft.secrets.clone()).collect();
+    let builds = sections.drafts.values().filter_map(|service_entry| service_entry.draft.build.as_ref());
     let build_secrets = builds.flat_map(|build| build.secrets.clone()).collect();
     let secrets = secrets::declared(&mut report, &sections.secrets, &used, &build_secrets);
-    sections.let_awaited_services_exit(&mut report);
+    sections.allow_one_shot_services_to_exit(&mut report);
     check::all(&mut report, &root, jaco, &sections.drafts, options);
     label_proxies::warn(&mut report, &sections.drafts);
-    let paths_to_make = sections.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
+    let paths_to_make =
+        sections.drafts.values().flat_map(|service_entry| service_entry.draft.paths_to_create.clone()).collect();
     let mut services = sections
         .drafts
         .into_iter()
-        .map(|(name, mut placed)| {
-            let position = placed.position.clone();
-            if !placed.draft.has_image
+        .map(|(name, mut service_entry)| {
+            let position = service_entry.position.clone();
+            if !service_entry.draft.has_image
                 && let Some(deployment) = &jaco.deployment
             {
-                placed.draft.container.image = image_build::image_name(deployment, &name);
+                service_entry.draft.container.image = image_build::image_name(deployment, &name);
             }
-            (name, (placed.into_spec(), position))
+            (name, (service_entry.into_spec(), position))
         })
         .collect();
     scheduling::complete(&mut report, jaco, &volumes, &mut services);
@@ -154,8 +155,8 @@ impl ServiceWithOverrides {
     }
 
     fn into_spec(self) -> ServiceSpec {
-        let mut hidden = self.draft.hidden;
-        hidden.retain(|variable| self.draft.container.environment.contains_key(variable));
+        let mut hidden_environment = self.draft.redacted_variables;
+        hidden_environment.retain(|variable| self.draft.container.environment.contains_key(variable));
         let published =
             |p: &ports::Port| jaco_types::PublishedPort { protocol: p.protocol, host_port: p.host, target: p.target };
         let mut ports: Vec<_> = self.draft.ports.iter().map(published).collect();
@@ -182,7 +183,7 @@ impl ServiceWithOverrides {
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
             keep_client_address: self.keep_client_address,
-            hidden_environment: hidden.into_iter().collect(),
+            hidden_environment: hidden_environment.into_iter().collect(),
             restarts: 0,
             stopped: None,
             sealed_hash: None,
@@ -231,7 +232,7 @@ impl<'a> Sections<'a> {
 
     /// Adds a note that the compose file's `name` has no effect if it differs from the deployment name. Without a
     /// `jaco.yaml`, the client uses `name` as the deployment name, so the two are equal.
-    fn compare_name(&self, report: &mut Report<'_>, jaco: &JacoFile) {
+    fn note_ignored_name(&self, report: &mut Report<'_>, jaco: &JacoFile) {
         let deployment = jaco.deployment.as_ref().map(jaco_types::DeploymentName::as_str);
         if let Some(name) = &self.name
             && (deployment.is_none() || name.node.as_str() != deployment)
@@ -310,7 +311,7 @@ impl<'a> Sections<'a> {
                 used.entry(network.clone()).or_default().push(position.clone());
             }
         }
-        let networks = top::networks(report, self.networks.as_ref(), &used);
+        let networks = top_level::networks(report, self.networks.as_ref(), &used);
         let mut addresses = BTreeSet::new();
         for (name, service) in &mut self.drafts {
             report.set_service(Some(name.as_str()));
@@ -326,7 +327,7 @@ impl<'a> Sections<'a> {
 
     /// Allows a service to exit if another service depends on it with `service_completed_successfully`. By default,
     /// services are kept running.
-    fn let_awaited_services_exit(&mut self, report: &mut Report<'_>) {
+    fn allow_one_shot_services_to_exit(&mut self, report: &mut Report<'_>) {
         let dependencies = self.drafts.values().flat_map(|service| service.draft.depends_on.clone());
         let awaited: Vec<_> = dependencies
             .filter(|(_, (dependency, _))| dependency.condition == DependencyCondition::Completed)
@@ -353,7 +354,7 @@ impl<'a> Sections<'a> {
                 used.entry(volume.clone()).or_default().push(position.clone());
             }
         }
-        top::volumes(report, self.volumes.as_ref(), &used)
+        top_level::volumes(report, self.volumes.as_ref(), &used)
     }
 }
 

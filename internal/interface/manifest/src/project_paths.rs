@@ -22,7 +22,7 @@ pub const MAX_PATHS: usize = 256;
 
 /// The content that the client found at a mounted project path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum PathContent {
     /// A file, or a directory that no service writes to.
     Files(ProjectContent),
     /// A writable directory and its content, which seeds a volume.
@@ -30,7 +30,7 @@ pub enum Found {
     /// A writable directory whose seeded volume already exists in the cluster.
     Reseed(Reseed),
     /// A writable directory that is missing or empty.
-    Nothing,
+    Empty,
     /// Live data, with the reason for that classification. It is not uploaded, so its volume must already exist in the
     /// cluster.
     LiveData(String),
@@ -63,7 +63,7 @@ pub fn used_paths(spec: &DeploymentSpec) -> BTreeMap<&str, Vec<&ProjectMount>> {
 /// Normalizes a path to the form used in specs: `.`, `./a`, `../a` or `~/a`.
 pub fn normalize(path: &str) -> String {
     match path.strip_prefix('~') {
-        Some(below_home) => format!("~{}", below_home.trim_end_matches('/')),
+        Some(home_relative) => format!("~{}", home_relative.trim_end_matches('/')),
         None => crate::source::rebased("", path),
     }
 }
@@ -87,7 +87,7 @@ fn path_error(code: ErrorCode, path: &str, text: &str) -> UserError {
 
 /// The deployment's existing volumes in the cluster.
 #[derive(Debug, Default)]
-pub struct Existing<'a> {
+pub struct ExistingVolumes<'a> {
     /// The volumes of all stored revisions by path, each as defined in the newest revision that has it.
     pub volumes: BTreeMap<&'a str, &'a ProjectVolume>,
     /// The paths whose volume a container has already used.
@@ -108,8 +108,8 @@ pub fn check_count(paths: usize) -> Result<(), UserError> {
 /// Attaches the content to each project mount, and converts writable directories to volumes.
 pub fn bind(
     spec: &mut DeploymentSpec,
-    found: &BTreeMap<String, Found>,
-    existing: &Existing<'_>,
+    found: &BTreeMap<String, PathContent>,
+    existing: &ExistingVolumes<'_>,
 ) -> Result<(), UserError> {
     let paths: Vec<String> = used_paths(spec).into_keys().map(str::to_owned).collect();
     check_count(paths.len())?;
@@ -121,11 +121,13 @@ pub fn bind(
         let Some(project) = project_volume(&path, found, existing)? else { continue };
         let (seed, choice) = match found {
             _ if project.is_live_data => (None, None),
-            Found::Seed(seed) => (Some(seed), None),
-            Found::Reseed(Reseed { seed, choice, .. }) => (seed.as_ref(), *choice),
-            Found::Files(_) | Found::Nothing | Found::LiveData(_) | Found::CopiedData(_) | Found::EmptiedData => {
-                (None, None)
-            }
+            PathContent::Seed(seed) => (Some(seed), None),
+            PathContent::Reseed(Reseed { seed, choice, .. }) => (seed.as_ref(), *choice),
+            PathContent::Files(_)
+            | PathContent::Empty
+            | PathContent::LiveData(_)
+            | PathContent::CopiedData(_)
+            | PathContent::EmptiedData => (None, None),
         };
         let key = volume_key(&path)?;
         if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
@@ -137,7 +139,7 @@ pub fn bind(
         }
         volumes.insert(path, (key, seed, choice));
     }
-    let is_file = |path: &str| matches!(found.get(path), Some(Found::Files(ProjectContent::File(_))));
+    let is_file = |path: &str| matches!(found.get(path), Some(PathContent::Files(ProjectContent::File(_))));
     for service in spec.services.values_mut() {
         add_nested_volumes(&mut service.container, volumes.keys());
         for mount in &mut service.container.mounts {
@@ -153,7 +155,7 @@ pub fn bind(
                     nocopy: true,
                     subpath: None,
                 };
-            } else if let Some(Found::Files(content)) = found.get(&project.source) {
+            } else if let Some(PathContent::Files(content)) = found.get(&project.source) {
                 project.read_only |= !is_file(&project.source);
                 project.content = Some(content.clone());
             }
@@ -177,45 +179,52 @@ fn add_nested_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<
 }
 
 /// Returns the volume for a path, or `None` if the path is mounted as plain project files.
-fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
+fn project_volume(
+    path: &str,
+    found: &PathContent,
+    existing: &ExistingVolumes<'_>,
+) -> Result<Option<ProjectVolume>, UserError> {
     let has_started = existing.started.contains(path);
-    let declined_seed = if let Found::Reseed(reseed) = found {
+    let declined_seed = if let PathContent::Reseed(reseed) = found {
         reseed.declined.clone()
     } else {
-        existing.volumes.get(path).and_then(|known| known.declined_seed.clone())
+        existing.volumes.get(path).and_then(|existing_volume| existing_volume.declined_seed.clone())
     };
-    let new = |is_live_data, copied_data| {
+    let new_volume = |is_live_data, copied_data| {
         Ok(Some(ProjectVolume { path: path.to_owned(), is_live_data, copied_data, declined_seed }))
     };
-    let choose = |why: &str| {
+    let choice_required = |reason: &str| {
         let text = format!(
-            "{why}; apply once with `--copy-data {path}` to upload the local content, or with `--empty-data {path}` \
+            "{reason}; apply once with `--copy-data {path}` to upload the local content, or with `--empty-data {path}` \
              to start with an empty volume"
         );
         Err(path_error(ErrorCode::DataChoiceNeeded, path, &text))
     };
     match (found, existing.volumes.get(path)) {
-        (Found::Files(_), _) => Ok(None),
-        (Found::CopiedData(_), _) if has_started => Err(path_error(
+        (PathContent::Files(_), _) => Ok(None),
+        (PathContent::CopiedData(_), _) if has_started => Err(path_error(
             ErrorCode::Conflict,
             path,
             "the volume is already in use; apply without --copy-data, or replace the data with `jaco volume restore`",
         )),
-        (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
-        (Found::EmptiedData, _) => new(true, None),
-        (Found::Seed(_) | Found::Reseed(_) | Found::Nothing | Found::LiveData(_), Some(known)) => {
-            let still_to_copy = if has_started { None } else { known.copied_data.clone() };
-            new(known.is_live_data, still_to_copy)
+        (PathContent::CopiedData(blob), _) => new_volume(true, Some(blob.clone())),
+        (PathContent::EmptiedData, _) => new_volume(true, None),
+        (
+            PathContent::Seed(_) | PathContent::Reseed(_) | PathContent::Empty | PathContent::LiveData(_),
+            Some(existing_volume),
+        ) => {
+            let pending_copy = if has_started { None } else { existing_volume.copied_data.clone() };
+            new_volume(existing_volume.is_live_data, pending_copy)
         }
-        (Found::Reseed(_), None) => new(false, None),
-        (Found::LiveData(why), None) => choose(why),
-        (Found::Seed(_) | Found::Nothing, None) => {
+        (PathContent::Reseed(_), None) => new_volume(false, None),
+        (PathContent::LiveData(reason), None) => choice_required(reason),
+        (PathContent::Seed(_) | PathContent::Empty, None) => {
             match existing.started.iter().find(|outer| relative_to(path, outer).is_some()) {
-                Some(outer) => choose(&format!(
+                Some(outer) => choice_required(&format!(
                     "this directory would become a separate volume and hide the data that is already stored at this \
                      path in the volume for {outer}"
                 )),
-                None => new(false, None),
+                None => new_volume(false, None),
             }
         }
     }

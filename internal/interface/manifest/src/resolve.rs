@@ -37,7 +37,7 @@ pub struct Resolution {
 
 /// A project that has been read and validated.
 #[derive(Debug, Default)]
-pub struct Checked {
+pub struct CheckedProject {
     /// The documents to send, or `None` if the files could not be read.
     pub project: Option<Project>,
     /// The spec and all diagnostics, starting with those from reading the files.
@@ -65,7 +65,7 @@ pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options
 /// Reads and validates a project. `jaco apply` calls this before it sends the documents, and `jaco validate` calls only
 /// this. Validation continues after an error, so that all problems are reported at once, except those that an
 /// unreadable file may have caused.
-pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> Checked {
+pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> CheckedProject {
     match source::read(files, request) {
         Ok(mut project) => {
             let mut diagnostics = std::mem::take(&mut project.diagnostics);
@@ -74,19 +74,19 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
                 None => Some(JacoFile::default()),
             };
             let spec = build(jaco.as_ref(), Some(&project.compose), options, &mut diagnostics);
-            Checked { project: Some(project), resolution: Resolution { spec, diagnostics } }
+            CheckedProject { project: Some(project), resolution: Resolution { spec, diagnostics } }
         }
         Err(failure) => {
             let mut diagnostics = failure.diagnostics;
-            let mut more = Diagnostics::default();
+            let mut model_diagnostics = Diagnostics::default();
             let jaco = match &failure.jaco_yaml {
-                Some((path, text)) => read_jaco(path, text, &mut more),
+                Some((path, text)) => read_jaco(path, text, &mut model_diagnostics),
                 None if request.jaco_path.is_none() => Some(JacoFile::default()),
                 None => None,
             };
-            build(jaco.as_ref(), failure.compose.as_ref(), options, &mut more);
-            add_unrelated(&mut diagnostics, more);
-            Checked { project: None, resolution: Resolution { spec: None, diagnostics } }
+            build(jaco.as_ref(), failure.compose.as_ref(), options, &mut model_diagnostics);
+            add_without_follow_on_errors(&mut diagnostics, model_diagnostics);
+            CheckedProject { project: None, resolution: Resolution { spec: None, diagnostics } }
         }
     }
 }
@@ -127,11 +127,11 @@ fn build(
 /// Adds the diagnostics in `model_diagnostics`, except follow-on errors: a value that could not be resolved would be
 /// reported again as invalid. Both the position and the field are compared, because the file reader reports the value's
 /// position and the model reports the key's.
-fn add_unrelated(diagnostics: &mut Diagnostics, more: Diagnostics) {
+fn add_without_follow_on_errors(diagnostics: &mut Diagnostics, model_diagnostics: Diagnostics) {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let positions: HashSet<_> = errors().filter_map(position_of).collect();
     let fields: HashSet<_> = errors().filter_map(field_of).collect();
-    for diagnostic in more.into_vec() {
+    for diagnostic in model_diagnostics.into_vec() {
         let has_same_position = position_of(&diagnostic).is_some_and(|position| positions.contains(&position));
         let has_same_field = field_of(&diagnostic).is_some_and(|field| fields.contains(&field));
         let is_repeated = has_same_position || (has_same_field && diagnostic.severity == Severity::Error);

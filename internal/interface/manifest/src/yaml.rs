@@ -19,7 +19,7 @@ mod scalar;
 mod tests;
 
 pub use budget::Budget;
-pub use emit::{emit, same};
+pub use emit::{emit, is_equivalent};
 pub use load::load;
 pub(crate) use load::with_line_feeds;
 pub use node::{Entry, MergeTag, Node, Scalar, Value};

@@ -4,8 +4,8 @@ use jaco_proto::v1;
 use jaco_types::{AlertSilence, ErrorCode, UserError};
 use serde::Serialize;
 
-use super::explain::marked;
-use super::simple::{Listing, Sentence, listed};
+use super::explain::status_paragraph;
+use super::simple::{Listing, Sentence, list_or_dash};
 use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
@@ -106,7 +106,7 @@ impl From<v1::AlertList> for AlertList {
 }
 
 impl Silence {
-    fn covered(&self) -> String {
+    fn scope_text(&self) -> String {
         if self.subject == AlertSilence::ALL {
             "All alerts".to_owned()
         } else {
@@ -131,21 +131,29 @@ impl AlertList {
             None => table.render(),
         };
         for AlertTarget { name, failure, .. } in self.targets.iter().filter(|target| !target.failure.is_empty()) {
-            text += &marked(true, &format!("{name}: {failure}"), screen);
+            text += &status_paragraph(true, &format!("{name}: {failure}"), screen);
         }
         if !self.alerts.is_empty() {
             text += "\nFiring alerts:\n";
         }
         for FiringAlert { what, since, told, silenced, .. } in &self.alerts {
             let silenced = if *silenced { "; silenced" } else { "" };
-            text += &marked(true, &format!("{what} (since {since}; notified: {}{silenced})", listed(told)), screen);
+            text += &status_paragraph(
+                true,
+                &format!("{what} (since {since}; notified: {}{silenced})", list_or_dash(told)),
+                screen,
+            );
         }
         if !self.silences.is_empty() {
             text += "\nSilences:\n";
         }
         for silence in &self.silences {
             let until = silence.until.as_deref().unwrap_or_default();
-            text += &marked(false, &format!("{} until {until}, by {}", silence.covered(), silence.identity), screen);
+            text += &status_paragraph(
+                false,
+                &format!("{} until {until}, by {}", silence.scope_text(), silence.identity),
+                screen,
+            );
         }
         text
     }
@@ -173,20 +181,20 @@ pub fn added(target: v1::AlertTarget) -> Sentence {
 }
 
 pub fn removed(name: String) -> Sentence {
-    let facts = RemovedTarget { name };
-    Sentence::new(format!("Removed alert target {}.", facts.name), &facts.name, &facts)
+    let view = RemovedTarget { name };
+    Sentence::new(format!("Removed alert target {}.", view.name), &view.name, &view)
 }
 
 pub fn silenced(silence: v1::AlertSilence) -> Sentence {
     let silence = Silence::from(silence);
     let text = match &silence.until {
-        Some(until) => format!("{} are silenced until {until}.", silence.covered()),
+        Some(until) => format!("{} are silenced until {until}.", silence.scope_text()),
         None => format!("Removed the silence for {}.", one_line(&silence.subject)),
     };
     Sentence::new(text, &silence.subject, &silence)
 }
 
-pub fn tested(v1::TestAlertsResponse { failures, hostname }: v1::TestAlertsResponse) -> Listing {
+pub fn test_results(v1::TestAlertsResponse { failures, hostname }: v1::TestAlertsResponse) -> Listing {
     let row = |(name, failure): (String, String)| {
         let cells = [name.clone(), if failure.is_empty() { "delivered" } else { "failed" }.to_owned()];
         (TestedTarget { name, delivered: failure.is_empty(), failure }, cells)
@@ -195,10 +203,10 @@ pub fn tested(v1::TestAlertsResponse { failures, hostname }: v1::TestAlertsRespo
 }
 
 /// Returns an error if the test message was not delivered to every target.
-pub fn test_failure(tested: &v1::TestAlertsResponse) -> Option<UserError> {
-    let failed = tested.failures.iter().filter(|(_, failure)| !failure.is_empty());
+pub fn test_failure(test_results: &v1::TestAlertsResponse) -> Option<UserError> {
+    let failed = test_results.failures.iter().filter(|(_, failure)| !failure.is_empty());
     let reasons = Vec::from_iter(failed.map(|(name, failure)| format!("{name} ({failure})")));
-    let text = format!("the test message from {} was not delivered to {}", tested.hostname, reasons.join(", "));
+    let text = format!("the test message from {} was not delivered to {}", test_results.hostname, reasons.join(", "));
     (!reasons.is_empty()).then(|| UserError::new(ErrorCode::AlertNotDelivered, text))
 }
 

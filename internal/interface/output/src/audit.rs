@@ -86,7 +86,7 @@ impl Tabular for List {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.0.iter().map(|event| one_line(&event.kind))
     }
 }

@@ -17,11 +17,11 @@ pub struct Autoscaling {
     /// The target values, by `autoscale` key.
     pub targets: BTreeMap<String, u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_change: Option<Scaled>,
+    pub last_change: Option<ScalingChange>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Scaled {
+pub struct ScalingChange {
     pub from: u32,
     pub to: u32,
     pub reason: String,
@@ -32,14 +32,14 @@ pub struct Scaled {
 
 impl From<v1::Autoscaling> for Autoscaling {
     fn from(v1::Autoscaling { service, replicas, min, max, targets, last_change }: v1::Autoscaling) -> Self {
-        let scaled = |v1::autoscaling::Change { from, to, reason, at_ms }| Scaled {
+        let to_change = |v1::autoscaling::Change { from, to, reason, at_ms }| ScalingChange {
             from,
             to,
             reason,
             at: timestamp(at_ms),
             at_ms,
         };
-        Autoscaling { service, replicas, min, max, targets, last_change: last_change.map(scaled) }
+        Autoscaling { service, replicas, min, max, targets, last_change: last_change.map(to_change) }
     }
 }
 
@@ -57,7 +57,7 @@ impl Autoscaling {
             "cpu" | "memory" => format!(", {key} {value} %"),
             _ => format!(", {key} {value}"),
         };
-        let change = self.last_change.as_ref().map(|Scaled { from, to, reason, at_ms, .. }| {
+        let change = self.last_change.as_ref().map(|ScalingChange { from, to, reason, at_ms, .. }| {
             format!("; scaled from {from} to {to} at {}: {reason}", timestamp_seconds(*at_ms))
         });
         let targets = String::from_iter(self.targets.iter().map(target));

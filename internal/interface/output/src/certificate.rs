@@ -24,8 +24,8 @@ impl From<Time> for String {
 
 impl Time {
     fn relative_to(self, now_ms: u64) -> String {
-        let distance = age(Duration::from_millis(self.0.abs_diff(now_ms)));
-        if self.0 >= now_ms { format!("in {distance}") } else { format!("{distance} ago") }
+        let duration = age(Duration::from_millis(self.0.abs_diff(now_ms)));
+        if self.0 >= now_ms { format!("in {duration}") } else { format!("{duration} ago") }
     }
 }
 
@@ -57,7 +57,7 @@ pub struct List(pub Vec<Certificate>);
 
 impl From<Vec<v1::Certificate>> for List {
     fn from(wire: Vec<v1::Certificate>) -> Self {
-        let read = |wire: v1::Certificate| Certificate {
+        let to_view = |wire: v1::Certificate| Certificate {
             domain: wire.domain,
             environment: wire.environment,
             not_after: wire.not_after_ms.map(Time),
@@ -69,7 +69,7 @@ impl From<Vec<v1::Certificate>> for List {
             message: wire.message,
             warning: wire.warning,
         };
-        List(wire.into_iter().map(read).collect())
+        List(wire.into_iter().map(to_view).collect())
     }
 }
 
@@ -84,14 +84,14 @@ impl List {
         let texts = self.0.iter().flat_map(|row| {
             row.warning.clone().into_iter().chain(row.message.as_ref().map(|text| format!("{}: {text}", row.domain)))
         });
-        let shown = texts.map(|text| match text.strip_suffix('`').and_then(|text| text.rsplit_once(" `")) {
-            Some((start, copied)) if screen.is_some() => {
-                format!("{}    {copied}\n", explain::marked(true, start, screen))
+        let formatted = texts.map(|text| match text.strip_suffix('`').and_then(|text| text.rsplit_once(" `")) {
+            Some((start, copyable)) if screen.is_some() => {
+                format!("{}    {copyable}\n", explain::status_paragraph(true, start, screen))
             }
-            Some(_) | None => explain::marked(true, &text, screen),
+            Some(_) | None => explain::status_paragraph(true, &text, screen),
         });
-        let shown: String = shown.collect();
-        if shown.is_empty() { shown } else { format!("\n{shown}") }
+        let formatted: String = formatted.collect();
+        if formatted.is_empty() { formatted } else { format!("\n{formatted}") }
     }
 }
 

@@ -79,9 +79,9 @@ impl Diff {
     fn lines(&self) -> String {
         let adds = self.adds.iter().map(|item| format!("+ {}/{}", item.kind, item.name));
         let updates = self.updates.iter().map(|update| {
-            let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".to_owned());
-            let old = shown(&update.old);
-            let new = shown(&update.new);
+            let display = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".to_owned());
+            let old = display(&update.old);
+            let new = display(&update.new);
             format!("~ {}/{} {}: {old} -> {new}", update.kind, update.name, update.field)
         });
         let removes = self.removes.iter().map(|item| format!("- {}/{}", item.kind, item.name));
@@ -140,7 +140,11 @@ pub struct Applied {
 
 impl Applied {
     /// Creates the view from a response. `outcome` is `None` if the command did not wait.
-    pub fn new(wire: v1::ApplyResponse, outcome: Option<Outcome>, local: Vec<Remark>) -> Result<Self, UserError> {
+    pub fn new(
+        wire: v1::ApplyResponse,
+        outcome: Option<Outcome>,
+        client_remarks: Vec<Remark>,
+    ) -> Result<Self, UserError> {
         Ok(Applied {
             deployment: wire.deployment,
             applied_revision: wire.applied_revision,
@@ -150,7 +154,7 @@ impl Applied {
             preview: wire.preview.map(Preview::from),
             waited: outcome.is_some(),
             result: outcome.unwrap_or(Outcome::Pending),
-            remarks: merge_remarks(local, wire.remarks)?,
+            remarks: merge_remarks(client_remarks, wire.remarks)?,
         })
     }
 }
@@ -218,13 +222,13 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    pub fn of_apply(wire: v1::ApplyResponse, local: Vec<Remark>) -> Result<Self, UserError> {
+    pub fn of_apply(wire: v1::ApplyResponse, client_remarks: Vec<Remark>) -> Result<Self, UserError> {
         Ok(DryRun {
             deployment: wire.deployment,
             current_revision: wire.previous_revision,
             changed: wire.changed,
             diff: wire.diff.into(),
-            remarks: merge_remarks(local, wire.remarks)?,
+            remarks: merge_remarks(client_remarks, wire.remarks)?,
         })
     }
 
@@ -268,12 +272,12 @@ impl Printable for Deleted {
 }
 
 /// Returns the client's remarks, followed by the daemon's remarks that are not duplicates.
-fn merge_remarks(local: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
-    let mut all = local;
+fn merge_remarks(client_remarks: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
+    let mut merged = client_remarks;
     for remark in remarks(wire)? {
-        if !all.iter().any(|known| known.is_duplicate_of(&remark)) {
-            all.push(remark);
+        if !merged.iter().any(|existing| existing.is_duplicate_of(&remark)) {
+            merged.push(remark);
         }
     }
-    Ok(all)
+    Ok(merged)
 }

@@ -31,18 +31,18 @@ struct ConnectionEnd {
 impl Connection {
     pub fn new(wire: v1::ExplainConnectionResponse, port: Option<u16>) -> Self {
         let allowed = !wire.network.is_empty();
-        let tried = wire.result();
+        let attempt = wire.result();
         let [from, to] = [wire.from, wire.to].map(|end| {
             let v1::ConnectionEnd { replica_id, host, networks } = end.unwrap_or_default();
             ConnectionEnd { replica_id, host, networks }
         });
-        let result = match tried {
+        let result = match attempt {
             ConnectionResult::Unspecified => "not_tried",
             ConnectionResult::Answered => "answered",
             ConnectionResult::Refused => "refused",
             ConnectionResult::NoAnswer => "no_answer",
         };
-        let advice = match (tried, allowed) {
+        let advice = match (attempt, allowed) {
             (ConnectionResult::Unspecified, _) => wire.not_tried,
             (ConnectionResult::Answered, true) => String::new(),
             (ConnectionResult::Refused, true) => "The network works, but nothing listens on that port, or only on \
@@ -80,7 +80,7 @@ impl Printable for Connection {
         } else {
             "no, they share no network".to_owned()
         };
-        let tried = match self.port {
+        let attempt = match self.port {
             _ if self.address.is_empty() => String::new(),
             Some(port) => format!("TCP to {}:{port}: ", self.address),
             None => format!("ping to {}: ", self.address),
@@ -89,7 +89,7 @@ impl Printable for Connection {
         let result = self.result.replace('_', " ");
         let advice = if self.advice.is_empty() { String::new() } else { format!("\n{}\n", self.advice) };
         format!(
-            "From:     {from}\nTo:       {to}\nAllowed:  {allowed}\nRule:     {rule:?} (nft list table inet jaco)\nTried:    {tried}{result}\n{advice}"
+            "From:     {from}\nTo:       {to}\nAllowed:  {allowed}\nRule:     {rule:?} (nft list table inet jaco)\nTried:    {attempt}{result}\n{advice}"
         )
     }
 

@@ -27,8 +27,9 @@ impl Printable for Debug {
     fn table(&self) -> String {
         let collected: Vec<String> =
             self.nodes.iter().filter(|node| node.collected).map(|node| one_line(&node.hostname)).collect();
-        let of = if collected.is_empty() { String::new() } else { format!(" (nodes: {})", collected.join(", ")) };
-        format!("Wrote {} bytes to {}{of}\n", self.bytes, self.path)
+        let nodes_suffix =
+            if collected.is_empty() { String::new() } else { format!(" (nodes: {})", collected.join(", ")) };
+        format!("Wrote {} bytes to {}{nodes_suffix}\n", self.bytes, self.path)
     }
 
     fn quiet(&self) -> String {

@@ -98,17 +98,18 @@ impl Summary {
 
     /// Returns the reason, followed by all other details.
     pub fn all_details(&self) -> String {
-        let mut others = self.status_details.clone();
-        if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| others.get(key)) {
+        let mut remaining = self.status_details.clone();
+        if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| remaining.get(key))
+        {
             return format!("{reason}: no node can run a replica of {service}. {nodes}");
         }
-        if others.get("reason").is_some_and(|reason| reason == jaco_types::ErrorCode::DataMissing.as_str()) {
+        if remaining.get("reason").is_some_and(|reason| reason == jaco_types::ErrorCode::DataMissing.as_str()) {
             return self.details();
         }
-        match (others.remove("reason"), others.is_empty()) {
-            (None, _) => pairs(&others),
+        match (remaining.remove("reason"), remaining.is_empty()) {
+            (None, _) => pairs(&remaining),
             (Some(reason), true) => reason,
-            (Some(reason), false) => format!("{reason} ({})", pairs(&others)),
+            (Some(reason), false) => format!("{reason} ({})", pairs(&remaining)),
         }
     }
 }
@@ -168,7 +169,7 @@ impl Tabular for List {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.0.iter().map(|row| &row.name)
     }
 }

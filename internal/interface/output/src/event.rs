@@ -41,12 +41,12 @@ impl Event {
 
     /// Returns the recent state changes of a replica.
     pub fn of_replica(replica: &v1::Replica) -> Result<Vec<Event>, UserError> {
-        let changed = |change: &v1::StateChange| {
+        let to_event = |change: &v1::StateChange| {
             let cause = change.code.as_ref().map(|code| format!("{code} "));
             let details = format!("{}on {}", cause.unwrap_or_default(), replica.host);
             Ok(Event::new(change.at_ms, &replica.id, replica_state(change.state)?.as_str(), details))
         };
-        replica.state_history.iter().map(changed).collect()
+        replica.state_history.iter().map(to_event).collect()
     }
 }
 
@@ -113,8 +113,8 @@ impl Printable for List {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut table = Table::new(&["AGE", "OBJECT", "EVENT", "DETAILS"]);
         for event in &self.0 {
-            let passed = age(now.saturating_sub(Duration::from_millis(event.ts_ms)));
-            table.row([passed, event.object.clone(), upper(&event.event), event.details.clone()]);
+            let elapsed = age(now.saturating_sub(Duration::from_millis(event.ts_ms)));
+            table.row([elapsed, event.object.clone(), upper(&event.event), event.details.clone()]);
         }
         table.fit_and_wrap(screen)
     }

@@ -38,26 +38,26 @@ pub fn explain<'r>(replicas: impl IntoIterator<Item = &'r Summary>, screen: Opti
             && let Some(first) = replicas.first()
         {
             let next_command = wrapped(&format!("  more: {}\n", follow_up_command(first)), screen);
-            return marked(true, &text, screen) + &outputs(&first.details, "  ") + &next_command;
+            return status_paragraph(true, &text, screen) + &outputs(&first.details, "  ") + &next_command;
         }
-        marked(false, &text, screen)
+        status_paragraph(false, &text, screen)
     };
     groups.iter().map(explanation).collect()
 }
 
 fn names(replicas: &[&Summary]) -> String {
-    let named: Vec<&str> = replicas.iter().take(MAX_NAMES).map(|replica| replica.id.as_str()).collect();
+    let ids: Vec<&str> = replicas.iter().take(MAX_NAMES).map(|replica| replica.id.as_str()).collect();
     match replicas.len().saturating_sub(MAX_NAMES) {
-        0 => named.join(", "),
-        others => format!("{} and {others} more", named.join(", ")),
+        0 => ids.join(", "),
+        omitted => format!("{} and {omitted} more", ids.join(", ")),
     }
 }
 
 /// Formats a paragraph that starts with a status symbol: a red cross for a failure.
-pub fn marked(failed: bool, text: &str, screen: Option<&Screen>) -> String {
-    let (mark, tone) = if failed { ("✗", Tone::Bad) } else { ("…", Tone::Waiting) };
-    let mark = screen.map_or_else(|| mark.to_owned(), |screen| screen.paint(tone, mark));
-    hanging(&format!("{mark} {}", one_line(text).trim()), 2, screen)
+pub fn status_paragraph(failed: bool, text: &str, screen: Option<&Screen>) -> String {
+    let (symbol, tone) = if failed { ("✗", Tone::Bad) } else { ("…", Tone::Waiting) };
+    let symbol = screen.map_or_else(|| symbol.to_owned(), |screen| screen.paint(tone, symbol));
+    hanging_indent(&format!("{symbol} {}", one_line(text).trim()), 2, screen)
 }
 
 /// Returns the last output of the health check and the container, if the details contain any. It is never wrapped.
@@ -66,8 +66,8 @@ pub fn outputs(details: &BTreeMap<String, String>, indent: &str) -> String {
     for (name, heading) in OUTPUTS {
         let Some(output) = details.get(name).filter(|output| !output.trim().is_empty()) else { continue };
         text += &format!("{indent}{heading}\n");
-        let printed: Vec<&str> = output.trim_end().lines().collect();
-        for line in printed.iter().skip(printed.len().saturating_sub(MAX_LINES)) {
+        let lines: Vec<&str> = output.trim_end().lines().collect();
+        for line in lines.iter().skip(lines.len().saturating_sub(MAX_LINES)) {
             text += &format!("{indent}  {}\n", one_line(line));
         }
     }
@@ -81,7 +81,7 @@ pub fn without_outputs(details: &BTreeMap<String, String>) -> BTreeMap<String, S
 }
 
 /// Returns the line with a trailing newline. On a terminal it is wrapped, with a hanging indent of `indent` columns.
-pub(super) fn hanging(line: &str, indent: usize, screen: Option<&Screen>) -> String {
+pub(super) fn hanging_indent(line: &str, indent: usize, screen: Option<&Screen>) -> String {
     screen.map_or_else(|| line.to_owned(), |screen| wrap_with_indent(line, indent, screen.text_width())) + "\n"
 }
 

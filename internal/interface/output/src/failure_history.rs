@@ -32,10 +32,10 @@ impl FailureHistory {
             reason: reason(failure),
             exit_code: failure.exit_code,
         });
-        let in_this_run = |at_ms: &&u64| replica.started_at_ms.is_some_and(|started_ms| **at_ms >= started_ms);
-        let text = match (replica.memory_kills_ms.last().filter(in_this_run), replica.last_ending) {
+        let since_start = |at_ms: &&u64| replica.started_at_ms.is_some_and(|started_ms| **at_ms >= started_ms);
+        let text = match (replica.memory_kills_ms.last().filter(since_start), replica.last_ending) {
             (Some(at_ms), _) => format!("a process was killed at {}: out of memory", timestamp_seconds(*at_ms)),
-            (None, Some(failure)) => sentence(failure),
+            (None, Some(failure)) => describe_failure(failure),
             (None, None) => String::new(),
         };
         FailureHistory {
@@ -46,7 +46,7 @@ impl FailureHistory {
     }
 }
 
-fn sentence(failure: v1::LastEnding) -> String {
+fn describe_failure(failure: v1::LastEnding) -> String {
     let time = timestamp_seconds(failure.at_ms);
     // Without an exit code, the container was still running when it failed. It was stopped later, or has recovered.
     let Some(code) = failure.exit_code else { return format!("{} at {time}", reason(failure)) };

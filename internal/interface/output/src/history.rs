@@ -60,7 +60,7 @@ impl Tabular for History {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.revisions.iter().map(|row| row.revision)
     }
 }

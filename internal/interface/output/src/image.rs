@@ -4,13 +4,13 @@ use jaco_proto::v1::{ClusterImage, ImageStore, ListImagesResponse, PruneImagesRe
 use jaco_types::size_text;
 
 use super::facts::{ImageFacts, ImagePrune, ImageStoreFacts, ImageUserFacts, Images, PrunedNode};
-use super::simple::{Listing, listed};
+use super::simple::{Listing, list_or_dash};
 
 fn text_or_none(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn short(digest: &str) -> String {
+fn short_digest(digest: &str) -> String {
     format!("{:.12}", digest.trim_start_matches("sha256:"))
 }
 
@@ -37,18 +37,19 @@ fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
         format!("{}/{}{revision}", user.deployment, user.service)
     }));
     let architectures = match image.architectures.len() {
-        ..=2 => listed(&image.architectures),
-        many => format!("{many} kinds"),
+        ..=2 => list_or_dash(&image.architectures),
+        count => format!("{count} kinds"),
     };
     let name = image.image.split('@').next().unwrap_or_default().to_owned();
-    let cells = [name, short(&image.digest), architectures, image.copies.len().to_string(), listed(&users)];
+    let cells =
+        [name, short_digest(&image.digest), architectures, image.copies.len().to_string(), list_or_dash(&users)];
     let users = image.users.into_iter().map(|user| ImageUserFacts {
         deployment: user.deployment,
         service: user.service,
         revisions: user.revisions,
         active: user.is_active,
     });
-    let facts = ImageFacts {
+    let view = ImageFacts {
         image: image.image,
         digest: image.digest,
         source: if image.is_only_in_cluster { "cluster" } else { "registry" }.to_owned(),
@@ -59,18 +60,24 @@ fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
         moved_to: text_or_none(image.moved_to),
         lookup_error: text_or_none(image.lookup_error),
     };
-    (facts, cells)
+    (view, cells)
 }
 
 fn image_note(image: &ClusterImage) -> Option<(bool, String)> {
     let name = &image.image;
     if image.is_only_in_cluster && image.copies.is_empty() {
-        return Some((true, format!("image {name} {} is not stored on any reachable node", short(&image.digest))));
+        return Some((
+            true,
+            format!("image {name} {} is not stored on any reachable node", short_digest(&image.digest)),
+        ));
     }
     if !image.moved_to.is_empty() {
         return Some((
             false,
-            format!("the tag {name} now points to {}; run `jaco apply --pull` to update", short(&image.moved_to)),
+            format!(
+                "the tag {name} now points to {}; run `jaco apply --pull` to update",
+                short_digest(&image.moved_to)
+            ),
         ));
     }
     (!image.lookup_error.is_empty()).then(|| (false, format!("cannot resolve {name}: {}", image.lookup_error)))
@@ -95,10 +102,11 @@ pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run
         (false, false) => "nothing was removed",
     };
     let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE", "BUILD_CACHE"];
-    let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed but not used by any revision: {}", listed(tags))));
-    let facts = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
-    Listing::new(facts, headings, nodes.iter().map(row))
-        .with_notes(of_tags.into_iter().chain([(false, note.to_owned())]))
+    let tags_note =
+        (!tags.is_empty()).then(|| (false, format!("pushed but not used by any revision: {}", list_or_dash(tags))));
+    let view = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
+    Listing::new(view, headings, nodes.iter().map(row))
+        .with_notes(tags_note.into_iter().chain([(false, note.to_owned())]))
 }
 
 #[cfg(test)]

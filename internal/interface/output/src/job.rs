@@ -12,19 +12,19 @@ use crate::text::{age, timestamp, timestamp_seconds};
 
 pub fn list(jobs: &[Job]) -> Listing {
     let row = |job: &Job| {
-        let object = JobFacts {
+        let view = JobFacts {
             deployment: job.deployment.clone(),
             name: job.name.clone(),
             pre_deploy: job.pre_deploy,
             schedule: job.schedule.clone(),
             time_zone: job.time_zone.clone(),
             next_run_at: job.next_run_at_ms.map(timestamp),
-            runs: job.runs.iter().map(run_object).collect(),
+            runs: job.runs.iter().map(run_view).collect(),
         };
         let when = job.schedule.as_deref().unwrap_or(if job.pre_deploy { "pre_deploy" } else { "manual" });
         let last = job.runs.last().map(|run| upper(&run.state));
         (
-            object,
+            view,
             [
                 format!("{}/{}", job.deployment, job.name),
                 when.to_owned(),
@@ -40,15 +40,15 @@ pub fn list(jobs: &[Job]) -> Listing {
 
 pub fn runs(job: &Job) -> Listing {
     let row = |run: &JobRun| {
-        let took = run.ended_at_ms.map(|ended| age(Duration::from_millis(ended.saturating_sub(run.created_at_ms))));
+        let duration = run.ended_at_ms.map(|ended| age(Duration::from_millis(ended.saturating_sub(run.created_at_ms))));
         (
-            run_object(run),
+            run_view(run),
             [
                 run.number.to_string(),
                 upper(&run.state),
                 run.trigger.clone(),
                 timestamp_seconds(run.created_at_ms),
-                or_dash(took),
+                or_dash(duration),
                 or_dash(run.host.as_ref()),
             ],
         )
@@ -65,7 +65,7 @@ pub fn reason(job: &Job, run: &JobRun) -> Option<(bool, String)> {
     })
 }
 
-fn run_object(run: &JobRun) -> RunFacts {
+fn run_view(run: &JobRun) -> RunFacts {
     RunFacts {
         number: run.number,
         state: run.state.clone(),

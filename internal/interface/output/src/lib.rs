@@ -57,7 +57,7 @@ use jaco_proto::{Unknown, v1};
 use jaco_types::{DeploymentStatus, ErrorCode, NodeState, ReplicaState, UserError};
 
 /// Returns the error for a value that this client version does not support.
-fn newer_daemon(unknown: &Unknown) -> UserError {
+fn newer_daemon_error(unknown: &Unknown) -> UserError {
     UserError::new(
         ErrorCode::VersionIncompatible,
         format!(
@@ -69,25 +69,25 @@ fn newer_daemon(unknown: &Unknown) -> UserError {
 
 /// Returns the error for a number that the protobuf enum does not define.
 fn out_of_range(what: &'static str, value: i32) -> UserError {
-    newer_daemon(&Unknown { what, value })
+    newer_daemon_error(&Unknown { what, value })
 }
 
 /// Decodes a replica state from its protobuf value.
 pub fn replica_state(value: i32) -> Result<ReplicaState, UserError> {
     let wire = v1::ReplicaState::try_from(value).map_err(|_| out_of_range("replica state", value))?;
-    ReplicaState::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
+    ReplicaState::try_from(wire).map_err(|unknown| newer_daemon_error(&unknown))
 }
 
 /// Decodes a deployment status from its protobuf value.
 pub fn deployment_status(value: i32) -> Result<DeploymentStatus, UserError> {
     let wire = v1::DeploymentStatus::try_from(value).map_err(|_| out_of_range("deployment status", value))?;
-    DeploymentStatus::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
+    DeploymentStatus::try_from(wire).map_err(|unknown| newer_daemon_error(&unknown))
 }
 
 /// Decodes a node state from its protobuf value.
 pub fn node_state(value: i32) -> Result<NodeState, UserError> {
     let wire = v1::NodeState::try_from(value).map_err(|_| out_of_range("node state", value))?;
-    NodeState::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
+    NodeState::try_from(wire).map_err(|unknown| newer_daemon_error(&unknown))
 }
 
 /// Converts an enum value to upper case, as tables show it.

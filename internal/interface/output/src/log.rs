@@ -48,11 +48,11 @@ impl Printable for Line {
         let time = if self.shows_time { format!("{} ", self.ts) } else { String::new() };
         // For an ingress line, the host is the ingress node, and the line itself names the replica.
         let name = if self.stream == "ingress" { &self.stream } else { &self.replica_id };
-        let origin = format!("{time}[{name}@{}]", self.host);
+        let prefix = format!("{time}[{name}@{}]", self.host);
         match self.colour {
             // Reset the color first, because the previous line may have left one set.
-            Some(colour) => format!("\x1b[0;{colour}m{origin}\x1b[0m {}\n", self.line),
-            None => format!("{origin} {}\n", self.line),
+            Some(color) => format!("\x1b[0;{color}m{prefix}\x1b[0m {}\n", self.line),
+            None => format!("{prefix} {}\n", self.line),
         }
     }
 

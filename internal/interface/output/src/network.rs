@@ -7,7 +7,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::remark::{Remark, remarks};
-use super::simple::listed;
+use super::simple::list_or_dash;
 use crate::printable::Printable;
 use crate::screen::{Screen, wrapped};
 use crate::table::Table;
@@ -85,7 +85,7 @@ impl List {
     fn text(&self, screen: Option<&Screen>) -> String {
         let mut table = Table::new(&["NETWORK", "KIND", "SERVICES", "HOSTS"]);
         for network in &self.networks {
-            let hosts = listed(network.subnets.iter().map(|subnet| &subnet.host));
+            let hosts = list_or_dash(network.subnets.iter().map(|subnet| &subnet.host));
             table.row([network.name.clone(), network.kind().to_owned(), network.services.len().to_string(), hosts]);
         }
         let pool =
@@ -121,9 +121,9 @@ impl Network {
         }
         let Network { name, bridge, .. } = self;
         let kind = self.kind();
-        let services = listed(&self.services);
-        let facts = format!("Network:   {name}\nKind:      {kind}\nBridge:    {bridge}\nServices:  {services}\n");
-        [wrapped(&facts, screen), subnets.text(screen), replicas.text(screen)].join("\n")
+        let services = list_or_dash(&self.services);
+        let header = format!("Network:   {name}\nKind:      {kind}\nBridge:    {bridge}\nServices:  {services}\n");
+        [wrapped(&header, screen), subnets.text(screen), replicas.text(screen)].join("\n")
     }
 }
 

@@ -69,7 +69,7 @@ impl TryFrom<v1::NodeStatusResponse> for Node {
 
 impl Node {
     /// Returns the text above the table.
-    fn facts(&self) -> String {
+    fn header(&self) -> String {
         let mut text = format!(
             "Node:      {}\nVersion:   {}\nStatus:    {}\nLog level: {}\n",
             self.hostname,
@@ -102,13 +102,13 @@ impl Node {
 
 impl Printable for Node {
     fn table(&self) -> String {
-        format!("{}\nLoops:\n{}", self.facts(), self.loops().render())
+        format!("{}\nLoops:\n{}", self.header(), self.loops().render())
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
         format!(
             "{}\n{}\n{}",
-            screen.wrap(&self.facts()),
+            screen.wrap(&self.header()),
             screen.paint(Tone::Heading, "Loops:"),
             self.loops().fit(screen)
         )

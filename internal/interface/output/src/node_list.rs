@@ -51,10 +51,10 @@ impl Printable for NodeList {
             let suffrage = upper(node.suffrage);
             table.row([node.hostname.clone(), status, suffrage, node.address.clone(), node.version.clone()]);
         }
-        let troubled = nodes.iter().filter(|node| !node.status_details.is_empty());
-        let details = troubled.map(|node| {
+        let nodes_with_details = nodes.iter().filter(|node| !node.status_details.is_empty());
+        let details = nodes_with_details.map(|node| {
             let text = format!("{}: {}", node.hostname, pairs(&node.status_details));
-            explain::marked(node.status != NodeState::Ready, &text, Some(screen))
+            explain::status_paragraph(node.status != NodeState::Ready, &text, Some(screen))
         });
         std::iter::once(table.fit(screen)).chain(details).collect()
     }
@@ -151,7 +151,7 @@ impl From<v1::MigratedReplica> for Migrated {
     }
 }
 
-fn moved(migrated: &[Migrated], dropped: &[String]) -> String {
+fn migration_lines(migrated: &[Migrated], dropped: &[String]) -> String {
     let migrated_line = |row: &Migrated| one_line(&format!("  {} -> {}", row.replica_id, row.to)) + "\n";
     let dropped_line = |id: &String| one_line(&format!("  {id} dropped")) + "\n";
     migrated.iter().map(migrated_line).chain(dropped.iter().map(dropped_line)).collect()
@@ -180,8 +180,8 @@ impl Removed {
 
 impl Printable for Removed {
     fn table(&self) -> String {
-        let doing = if self.removed { "Removed" } else { "Removing" };
-        format!("{doing} node {}\n{}", self.hostname, moved(&self.migrated, &self.dropped))
+        let verb = if self.removed { "Removed" } else { "Removing" };
+        format!("{verb} node {}\n{}", self.hostname, migration_lines(&self.migrated, &self.dropped))
     }
 
     fn quiet(&self) -> String {
@@ -224,7 +224,7 @@ impl Drained {
 
 impl Printable for Drained {
     fn table(&self) -> String {
-        let doing = if self.drained {
+        let verb = if self.drained {
             "Drained"
         } else if self.staying.is_empty() {
             "Draining"
@@ -232,12 +232,12 @@ impl Printable for Drained {
             "Partially drained"
         };
         let staying = self.staying.iter().map(|(id, reason)| format!("  {id} stays: {reason}\n"));
-        let left: String = staying
+        let remaining: String = staying
             .chain(
                 self.kept_volumes.iter().map(|volume| format!("  volume {volume} stays on the node, with its data\n")),
             )
             .collect();
-        format!("{doing} node {}\n{}{left}", self.hostname, moved(&self.migrated, &self.dropped))
+        format!("{verb} node {}\n{}{remaining}", self.hostname, migration_lines(&self.migrated, &self.dropped))
     }
 
     fn quiet(&self) -> String {

@@ -10,11 +10,11 @@ use crate::text::one_line;
 pub fn explanation(response: ExplainResponse) -> Sentence {
     let ExplainResponse { replica_id, host, reasons, others, autoscaling } = response;
     let autoscaling = autoscaling.map(Autoscaling::from);
-    let head = host.as_ref().map_or_else(
+    let headline = host.as_ref().map_or_else(
         || format!("{replica_id} is not scheduled on any node."),
         |host| format!("{replica_id} is on {host}. {}", reasons.join(" ")),
     );
-    let mut text = one_line(&head) + "\n";
+    let mut text = one_line(&headline) + "\n";
     text.extend(autoscaling.as_ref().map(|scaled| one_line(&format!("Its service {}.", scaled.text())) + "\n"));
     text += "\n";
     for NodeVerdict { hostname, reason, remedy } in &others {
@@ -22,7 +22,9 @@ pub fn explanation(response: ExplainResponse) -> Sentence {
         text += "\n";
         text.extend(remedy.as_ref().map(|remedy| format!("  to make it eligible: {}\n", one_line(remedy))));
     }
-    let fit = |NodeVerdict { hostname, reason, remedy }| NodeFit { hostname, fits: reason.is_none(), reason, remedy };
-    let facts = Placement { replica_id, host, reasons, nodes: others.into_iter().map(fit).collect(), autoscaling };
-    Sentence::new(text.trim_end().to_owned(), &facts.replica_id, &facts)
+    let to_node_fit =
+        |NodeVerdict { hostname, reason, remedy }| NodeFit { hostname, fits: reason.is_none(), reason, remedy };
+    let view =
+        Placement { replica_id, host, reasons, nodes: others.into_iter().map(to_node_fit).collect(), autoscaling };
+    Sentence::new(text.trim_end().to_owned(), &view.replica_id, &view)
 }

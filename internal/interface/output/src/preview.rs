@@ -28,7 +28,7 @@ impl Preview {
     }
 
     /// Returns the line shown in `status`.
-    pub(crate) fn sentence(&self, name: &str) -> String {
+    pub(crate) fn status_line(&self, name: &str) -> String {
         format!("{name} {}will be deleted at {}", if self.asleep { "is asleep, and " } else { "" }, self.expires_at)
     }
 }

@@ -32,7 +32,7 @@ pub trait Tabular: Serialize {
     fn layout(&self) -> Table;
 
     /// Returns what `--quiet` prints for each row.
-    fn subjects(&self) -> impl Iterator<Item = impl Display>;
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display>;
 }
 
 impl<T: Tabular> Printable for T {
@@ -45,7 +45,7 @@ impl<T: Tabular> Printable for T {
     }
 
     fn quiet(&self) -> String {
-        self.subjects().map(|subject| format!("{subject}\n")).collect()
+        self.quiet_values().map(|value| format!("{value}\n")).collect()
     }
 }
 

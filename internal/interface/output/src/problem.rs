@@ -5,7 +5,7 @@ use std::time::Duration;
 use jaco_proto::v1;
 use serde::Serialize;
 
-use super::explain::{hanging, marked};
+use super::explain::{hanging_indent, status_paragraph};
 use crate::screen::Screen;
 use crate::text::{age, one_line, timestamp_seconds};
 
@@ -55,18 +55,18 @@ pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
             }
             None => root.since.as_ref().map(|time| format!("since {time}")),
         };
-        let facts = Vec::from_iter([root.severity.to_owned()].into_iter().chain(since)).join(", ");
-        text += &marked(true, &format!("{} ({facts})", root.what), screen);
+        let annotation = Vec::from_iter([root.severity.to_owned()].into_iter().chain(since)).join(", ");
+        text += &status_paragraph(true, &format!("{} ({annotation})", root.what), screen);
         let root_id = id(root);
         let symptoms = Vec::from_iter(problems.iter().filter(|problem| problem.cause == root_id));
-        let named = if screen.is_some() { MAX_SYMPTOMS.min(symptoms.len()) } else { symptoms.len() };
-        for symptom in symptoms.iter().take(named) {
-            text += &hanging(&one_line(&format!("  symptom: {}", symptom.what)), 4, screen);
+        let shown_count = if screen.is_some() { MAX_SYMPTOMS.min(symptoms.len()) } else { symptoms.len() };
+        for symptom in symptoms.iter().take(shown_count) {
+            text += &hanging_indent(&one_line(&format!("  symptom: {}", symptom.what)), 4, screen);
         }
-        if symptoms.len() > named {
-            text += &format!("  and {} more\n", symptoms.len() - named);
+        if symptoms.len() > shown_count {
+            text += &format!("  and {} more\n", symptoms.len() - shown_count);
         }
-        text += &hanging(&one_line(&format!("  fix: {}", root.advice)), 4, screen);
+        text += &hanging_indent(&one_line(&format!("  fix: {}", root.advice)), 4, screen);
     }
     text
 }

@@ -10,7 +10,7 @@ pub struct Quantity {
     pub label: &'static str,
     pub title: &'static str,
     /// Whether a terminal also charts this metric in the overview of all subjects.
-    pub is_main: bool,
+    pub is_primary: bool,
     pub format_value: fn(f32) -> String,
     /// The minimum value for the top of a chart's axis, so that noise from an idle subject does not look like a spike.
     pub min_axis_top: f32,
@@ -21,19 +21,19 @@ const fn rate(name: &'static str, label: &'static str, title: &'static str) -> Q
         name,
         label,
         title,
-        is_main: true,
+        is_primary: true,
         format_value: |count| format!("{}/s", number(count)),
         min_axis_top: 0.0,
     }
 }
 
 const fn size(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
-    Quantity { name, label, title, is_main: true, format_value: |bytes| size_text(bytes as u64), min_axis_top: 0.0 }
+    Quantity { name, label, title, is_primary: true, format_value: |bytes| size_text(bytes as u64), min_axis_top: 0.0 }
 }
 
-const fn flow(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
+const fn throughput(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
     let format_value = |bytes| format!("{}/s", size_text(bytes as u64));
-    Quantity { name, label, title, is_main: false, format_value, min_axis_top: 1000.0 }
+    Quantity { name, label, title, is_primary: false, format_value, min_axis_top: 1000.0 }
 }
 
 /// All metrics, in dashboard order.
@@ -44,7 +44,7 @@ pub static QUANTITIES: [Quantity; 11] = [
         name: "latency_seconds",
         label: "latency",
         title: "Latency",
-        is_main: true,
+        is_primary: true,
         format_value: |seconds| format!("{} ms", number(seconds * 1000.0)),
         min_axis_top: 0.0,
     },
@@ -52,15 +52,15 @@ pub static QUANTITIES: [Quantity; 11] = [
         name: "processors",
         label: "cpu",
         title: "CPU",
-        is_main: true,
-        format_value: |processors| format!("{processors:.2}"),
+        is_primary: true,
+        format_value: |cores| format!("{cores:.2}"),
         min_axis_top: 0.05,
     },
     size("memory_bytes", "memory", "Memory"),
     size("disk_bytes", "disk", "Disk"),
     size("engine_disk_bytes", "docker", "Docker disk"),
-    flow("received_per_second", "net in", "Received"),
-    flow("sent_per_second", "net out", "Sent"),
-    flow("read_per_second", "read", "Read"),
-    flow("written_per_second", "written", "Written"),
+    throughput("received_per_second", "net in", "Received"),
+    throughput("sent_per_second", "net out", "Sent"),
+    throughput("read_per_second", "read", "Read"),
+    throughput("written_per_second", "written", "Written"),
 ];

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use jaco_proto::{remark_from_wire, v1};
+use jaco_proto::{remark_severity, v1};
 use jaco_types::{ErrorCode, UserError};
 use serde::Serialize;
 
-use super::newer_daemon;
+use super::newer_daemon_error;
 use crate::text::one_line;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -26,7 +26,7 @@ impl TryFrom<v1::Remark> for Remark {
     type Error = UserError;
 
     fn try_from(wire: v1::Remark) -> Result<Self, UserError> {
-        let severity = remark_from_wire(&wire).map_err(|unknown| newer_daemon(&unknown))?;
+        let severity = remark_severity(&wire).map_err(|unknown| newer_daemon_error(&unknown))?;
         Ok(Remark { severity, code: wire.code, message: wire.message, details: wire.details })
     }
 }
@@ -49,8 +49,8 @@ impl Remark {
 
     /// Returns the line to print to standard error.
     pub fn line(&self) -> String {
-        let word = if self.severity == "warning" { "Warning" } else { "Note" };
-        format!("{word}: {}", one_line(&self.message))
+        let label = if self.severity == "warning" { "Warning" } else { "Note" };
+        format!("{label}: {}", one_line(&self.message))
     }
 }
 

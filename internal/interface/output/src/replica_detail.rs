@@ -143,7 +143,7 @@ impl Detail {
     }
 
     /// Returns the text above the tables.
-    fn facts(&self, screen: Option<&Screen>) -> String {
+    fn field_lines(&self, screen: Option<&Screen>) -> String {
         let lines = [
             ("Replica", self.id.clone()),
             ("Deployment", self.deployment.clone()),
@@ -170,25 +170,25 @@ impl Detail {
             ("Last health at", self.last_health_at.clone().unwrap_or_default()),
             ("Last attempt at", self.last_attempt_at.clone().unwrap_or_default()),
         ];
-        let facts = lines.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| {
+        let field_lines = lines.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| {
             let line = format!("{:<NAME_COLUMNS$}{}", format!("{name}:"), crate::text::one_line(value));
-            explain::hanging(&line, NAME_COLUMNS, screen)
+            explain::hanging_indent(&line, NAME_COLUMNS, screen)
         });
-        facts.chain([explain::outputs(&self.details, "")]).collect()
+        field_lines.chain([explain::outputs(&self.details, "")]).collect()
     }
 }
 
 impl Printable for Detail {
     fn table(&self) -> String {
         let tables = self.tables().map(|(heading, table)| format!("\n{heading}:\n{}", table.render()));
-        std::iter::once(self.facts(None)).chain(tables).collect()
+        std::iter::once(self.field_lines(None)).chain(tables).collect()
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
         let tables = self.tables().map(|(heading, table)| {
             format!("\n{}\n{}", screen.paint(Tone::Heading, &format!("{heading}:")), table.fit(screen))
         });
-        std::iter::once(self.facts(Some(screen))).chain(tables).collect()
+        std::iter::once(self.field_lines(Some(screen))).chain(tables).collect()
     }
 
     fn quiet(&self) -> String {
@@ -230,7 +230,7 @@ impl Tabular for List {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.0.iter().map(|replica| &replica.id)
     }
 }

@@ -7,7 +7,7 @@ use jaco_types::size_text;
 use serde::{Deserialize, Serialize};
 
 use super::backup::Restored;
-use super::explain::marked;
+use super::explain::status_paragraph;
 use crate::printable::Printable;
 use crate::screen::{Screen, wrapped};
 use crate::table::{Table, or_dash};
@@ -86,14 +86,14 @@ impl Backups {
     fn rows(&self, now_ms: u64) -> Table {
         let mut table = Table::new(&["TIME", "AGE", "OF", "REVISION", "VOLUMES", "SIZE", "STATE"]);
         for backup in &self.backups {
-            let of_volumes = |text: String| or_dash(backup.deployment.as_ref().map(|_| text));
+            let volume_cell = |text: String| or_dash(backup.deployment.as_ref().map(|_| text));
             table.row([
                 backup.taken_at.clone(),
                 since(backup.taken_at_ms, now_ms),
                 backup.deployment.clone().unwrap_or_else(|| "(store)".to_owned()),
                 or_dash(backup.revision),
-                of_volumes(backup.volumes.len().to_string()),
-                of_volumes(size_text(backup.volumes.iter().map(|volume| volume.bytes).sum())),
+                volume_cell(backup.volumes.len().to_string()),
+                volume_cell(size_text(backup.volumes.iter().map(|volume| volume.bytes).sum())),
                 if backup.whole { "whole" } else { "PARTIAL" }.to_owned(),
             ]);
         }
@@ -211,11 +211,11 @@ impl RestorePlan {
             texts.push("No volumes are missing.".to_owned());
         }
         let table = if self.volumes.is_empty() || self.from_copies { String::new() } else { table.text(screen) };
-        let unmet = String::from_iter(self.unmet.iter().map(|text| marked(true, text, screen)));
+        let unmet = String::from_iter(self.unmet.iter().map(|text| status_paragraph(true, text, screen)));
         table + &paragraphs(texts.iter().chain(&self.notes), screen) + &unmet
     }
 
-    fn shown(&self, screen: Option<&Screen>, now_ms: u64) -> String {
+    fn render(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         if self.dry_run || self.lines.is_empty() {
             return self.text(screen, now_ms);
         }
@@ -225,11 +225,11 @@ impl RestorePlan {
 
 impl Printable for RestorePlan {
     fn table(&self) -> String {
-        self.shown(None, crate::text::now_ms())
+        self.render(None, crate::text::now_ms())
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.shown(Some(screen), screen.now_ms)
+        self.render(Some(screen), screen.now_ms)
     }
 
     fn quiet(&self) -> String {
@@ -261,11 +261,11 @@ impl ClusterPlan {
     /// Returns the plan for the confirmation prompt.
     pub fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         let mut table = Table::new(&["DATA", "WAS_ON", "BACKUP", "AGE", "SIZE"]);
-        let when = |time_ms: u64| (timestamp_seconds(time_ms), since(time_ms, now_ms));
-        let (time, age) = when(self.ended_at_ms);
+        let time_and_age = |time_ms: u64| (timestamp_seconds(time_ms), since(time_ms, now_ms));
+        let (time, age) = time_and_age(self.ended_at_ms);
         table.row(["(store and images)".to_owned(), "-".to_owned(), time, age, "-".to_owned()]);
         for volume in &self.volumes {
-            let (time, age) = volume.saved_at_ms.map_or(("NONE".to_owned(), "-".to_owned()), when);
+            let (time, age) = volume.saved_at_ms.map_or(("NONE".to_owned(), "-".to_owned()), time_and_age);
             table.row([
                 volume.name.clone(),
                 volume.node.clone(),

@@ -6,7 +6,7 @@ use jaco_proto::v1::{self, backup_status};
 use jaco_types::size_text;
 use serde::Serialize;
 
-use super::explain::marked;
+use super::explain::status_paragraph;
 use super::repository::since;
 use crate::printable::Printable;
 use crate::screen::{Screen, wrapped};
@@ -88,7 +88,7 @@ impl From<backup_status::Task> for BackupTask {
         BackupTask {
             task: wire.task,
             deployment: non_empty(wire.deployment),
-            state: states.into_iter().find(|(holds, _)| *holds).map_or("none", |(_, state)| state).to_owned(),
+            state: states.into_iter().find(|(applies, _)| *applies).map_or("none", |(_, state)| state).to_owned(),
             cron,
             time_zone,
             next_at: wire.next_at_ms.map(timestamp_seconds),
@@ -176,29 +176,29 @@ impl RepositoryStatus {
             ]);
         }
         let table = if self.volumes.is_empty() { String::new() } else { table.text(screen) };
-        table + &String::from_iter(self.warnings.iter().map(|text| marked(true, text, screen)))
+        table + &String::from_iter(self.warnings.iter().map(|text| status_paragraph(true, text, screen)))
     }
 
     fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         if self.tasks.is_empty() && self.volumes.is_empty() {
             return wrapped("No backup repository is configured. Run `jaco backup init` to set one up.\n", screen);
         }
-        let mut head = Vec::new();
+        let mut header = Vec::new();
         if let Some(repository) = &self.repository {
             let node = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-            head.push(format!("Repository: {repository}{node}"));
+            header.push(format!("Repository: {repository}{node}"));
         }
         let default_policy = self.tasks.iter().find(|task| task.task == "store").and_then(|task| task.policy.as_ref());
-        head.extend(default_policy.map(|policy| format!("Retention:  {}", policy.text())));
+        header.extend(default_policy.map(|policy| format!("Retention:  {}", policy.text())));
         let mut tasks = Table::new(&["TASK", "SCHEDULE", "LAST", "RESULT", "NEXT"]);
         for task in &self.tasks {
             tasks.row(task.row(now_ms));
-            if let Some(own) = task.policy.as_ref().filter(|own| Some(*own) != default_policy) {
-                head.push(format!("{:<11} {}", task.name() + ":", own.text()));
+            if let Some(task_policy) = task.policy.as_ref().filter(|task_policy| Some(*task_policy) != default_policy) {
+                header.push(format!("{:<11} {}", task.name() + ":", task_policy.text()));
             }
         }
-        let head = String::from_iter(head.iter().map(|line| one_line(line) + "\n"));
-        let sections = [wrapped(&head, screen), tasks.text(screen), self.volumes(screen, now_ms)];
+        let header = String::from_iter(header.iter().map(|line| one_line(line) + "\n"));
+        let sections = [wrapped(&header, screen), tasks.text(screen), self.volumes(screen, now_ms)];
         Vec::from_iter(sections.into_iter().filter(|section| !section.is_empty())).join("\n")
     }
 }

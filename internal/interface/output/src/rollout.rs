@@ -51,7 +51,7 @@ impl Rollouts {
         for row in &self.rollouts {
             let name = format!("{}/{}", row.deployment, row.service);
             if !row.reason.is_empty() {
-                reasons += &explain::marked(
+                reasons += &explain::status_paragraph(
                     !row.details.is_empty(),
                     &format!("{name}, revision {}: {}", row.target_revision, row.reason),
                     screen,
@@ -60,7 +60,7 @@ impl Rollouts {
             }
             if !row.warning.is_empty() {
                 let text = format!("{name}, revision {}: {}", row.target_revision, row.warning);
-                reasons += &explain::marked(true, &text, screen);
+                reasons += &explain::status_paragraph(true, &text, screen);
             }
             table.row([
                 name,

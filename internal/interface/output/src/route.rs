@@ -46,7 +46,7 @@ impl From<v1::Route> for Route {
 
 impl Route {
     /// Returns the service and port for display.
-    fn shown_target(&self) -> (String, String) {
+    fn display_target(&self) -> (String, String) {
         if self.is_for_sandboxes {
             return ("(sandboxes)".to_owned(), "any".to_owned());
         }
@@ -55,26 +55,26 @@ impl Route {
 }
 
 /// Returns a path for display. The empty path of a catch-all route is shown as `/`.
-pub fn shown_path(path: &str) -> String {
+pub fn display_path(path: &str) -> String {
     if path.is_empty() { "/".to_owned() } else { path.to_owned() }
 }
 
 /// Returns node names for display.
-fn shown_hosts(hosts: &[String]) -> String {
+fn display_hosts(hosts: &[String]) -> String {
     if hosts.is_empty() { "-".to_owned() } else { hosts.join(",") }
 }
 
 /// Returns a row of the route table in `status`.
 pub fn status_row(route: &Route) -> [String; 7] {
-    let (service, port) = route.shown_target();
+    let (service, port) = route.display_target();
     [
         route.domain.clone(),
-        shown_path(&route.path),
+        display_path(&route.path),
         route.deployment.clone(),
         service,
         port,
         upper(&route.tls),
-        shown_hosts(&route.hosts),
+        display_hosts(&route.hosts),
     ]
 }
 
@@ -99,8 +99,8 @@ impl Tabular for List {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
-        self.0.iter().map(|route| format!("{}{}", route.domain, shown_path(&route.path)))
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
+        self.0.iter().map(|route| format!("{}{}", route.domain, display_path(&route.path)))
     }
 }
 
@@ -153,7 +153,7 @@ impl Domain {
     fn options(&self) -> String {
         let mut text = String::new();
         for route in self.routes.iter().filter(|route| !route.options.is_empty()) {
-            text += &format!("\n{}{}\n", self.domain, shown_path(&route.path));
+            text += &format!("\n{}{}\n", self.domain, display_path(&route.path));
             text.extend(route.options.iter().map(|(key, value)| format!("  {key}: {value}\n")));
         }
         text
@@ -163,14 +163,14 @@ impl Domain {
         let mut table = Table::new(&["PATH", "SERVICE", "PORT", "TLS", "STRIP", "FALLBACK", "READY", "HOSTS"]);
         for route in &self.routes {
             table.row([
-                shown_path(&route.path),
+                display_path(&route.path),
                 route.service.clone(),
                 route.port.to_string(),
                 upper(&route.tls),
                 route.strip_path.to_string(),
                 route.catch_all.to_string(),
                 format!("{}/{}", route.ready_replicas, route.total_replicas),
-                shown_hosts(&route.hosts),
+                display_hosts(&route.hosts),
             ]);
         }
         table
@@ -187,6 +187,6 @@ impl Printable for Domain {
     }
 
     fn quiet(&self) -> String {
-        self.routes.iter().map(|route| format!("{}\n", shown_path(&route.path))).collect()
+        self.routes.iter().map(|route| format!("{}\n", display_path(&route.path))).collect()
     }
 }

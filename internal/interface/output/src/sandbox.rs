@@ -55,7 +55,7 @@ pub struct SandboxTemplate {
     stopped: bool,
 }
 
-pub fn state_word(state: State) -> &'static str {
+pub fn state_name(state: State) -> &'static str {
     match state {
         State::Running => "running",
         State::Stopped => "stopped",
@@ -67,7 +67,7 @@ pub fn state_word(state: State) -> &'static str {
 impl From<v1::Sandbox> for Sandbox {
     fn from(wire: v1::Sandbox) -> Sandbox {
         Sandbox {
-            state: state_word(wire.state()),
+            state: state_name(wire.state()),
             url: (!wire.domain.is_empty()).then(|| format!("{}://PORT-{}.{}", wire.scheme, wire.id, wire.domain)),
             id: wire.id,
             deployment: wire.deployment,
@@ -126,28 +126,35 @@ impl Printable for Sandbox {
 impl SandboxList {
     fn text(&self, screen: Option<&Screen>) -> String {
         let mut sandboxes = Table::new(&["ID", "TEMPLATE", "OWNER", "HOST", "STATE", "ENDS IN"]);
-        for one in &self.sandboxes {
-            let left = Duration::from_millis(one.expires_at_ms.saturating_sub(now_ms()));
-            let left = if one.reason.is_empty() { age(left) } else { "-".to_owned() };
-            let template = format!("{}/{}", one.deployment, one.template);
-            sandboxes.row([one.id.clone(), template, one.owner.clone(), one.host.clone(), one.state.to_owned(), left]);
-        }
-        let mut templates = Table::new(&["TEMPLATE", "IMAGE", "RUNTIME", "EGRESS", "POOL", "PER OWNER"]);
-        for one in &self.templates {
-            let runtime = if one.runtime.is_empty() { "default" } else { &one.runtime };
-            let pool = if one.stopped { "stopped".to_owned() } else { one.pool.to_string() };
-            let name = format!("{}/{}", one.deployment, one.name);
-            templates.row([
-                name,
-                one.image.clone(),
-                runtime.to_owned(),
-                one.egress.clone(),
-                pool,
-                one.max_per_owner.to_string(),
+        for entry in &self.sandboxes {
+            let remaining = Duration::from_millis(entry.expires_at_ms.saturating_sub(now_ms()));
+            let remaining = if entry.reason.is_empty() { age(remaining) } else { "-".to_owned() };
+            let template = format!("{}/{}", entry.deployment, entry.template);
+            sandboxes.row([
+                entry.id.clone(),
+                template,
+                entry.owner.clone(),
+                entry.host.clone(),
+                entry.state.to_owned(),
+                remaining,
             ]);
         }
-        let stopped = self.sandboxes.iter().filter(|one| !one.reason.is_empty());
-        let reasons = String::from_iter(stopped.map(|one| format!("{}: {}\n", one.id, one_line(&one.reason))));
+        let mut templates = Table::new(&["TEMPLATE", "IMAGE", "RUNTIME", "EGRESS", "POOL", "PER OWNER"]);
+        for entry in &self.templates {
+            let runtime = if entry.runtime.is_empty() { "default" } else { &entry.runtime };
+            let pool = if entry.stopped { "stopped".to_owned() } else { entry.pool.to_string() };
+            let name = format!("{}/{}", entry.deployment, entry.name);
+            templates.row([
+                name,
+                entry.image.clone(),
+                runtime.to_owned(),
+                entry.egress.clone(),
+                pool,
+                entry.max_per_owner.to_string(),
+            ]);
+        }
+        let stopped = self.sandboxes.iter().filter(|entry| !entry.reason.is_empty());
+        let reasons = String::from_iter(stopped.map(|entry| format!("{}: {}\n", entry.id, one_line(&entry.reason))));
         let mut sandboxes = sandboxes.text(screen);
         if !reasons.is_empty() {
             sandboxes += &format!("\n{}", wrapped(&reasons, screen));

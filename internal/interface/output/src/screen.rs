@@ -32,7 +32,7 @@ pub enum Tone {
     /// A column or section heading.
     Heading,
     /// Of little interest.
-    Faint,
+    Dim,
 }
 
 impl Tone {
@@ -44,7 +44,7 @@ impl Tone {
             "PENDING" | "PULLING" | "DEGRADED" | "UPDATING" | "JOINING" | "DRAINING" | "UNREACHABLE" => {
                 Some(Tone::Waiting)
             }
-            "STOPPED" => Some(Tone::Faint),
+            "STOPPED" => Some(Tone::Dim),
             _ => None,
         }
     }
@@ -52,9 +52,9 @@ impl Tone {
 
 impl Screen {
     /// Describes a terminal from its size and the environment variables.
-    pub fn new((rows, columns): (u16, u16), variable: impl Fn(&str) -> Option<String>, now_ms: u64) -> Screen {
-        let is_set = |name: &str| variable(name).is_some_and(|value| !value.is_empty());
-        let can_redraw = variable("TERM").is_some_and(|name| !matches!(name.as_str(), "" | "dumb"));
+    pub fn new((rows, columns): (u16, u16), env_var: impl Fn(&str) -> Option<String>, now_ms: u64) -> Screen {
+        let is_set = |name: &str| env_var(name).is_some_and(|value| !value.is_empty());
+        let can_redraw = env_var("TERM").is_some_and(|name| !matches!(name.as_str(), "" | "dumb"));
         Screen {
             columns: columns.into(),
             rows: rows.into(),
@@ -74,7 +74,7 @@ impl Screen {
             Tone::Waiting => "33",
             Tone::Bad => "31",
             Tone::Heading => "1",
-            Tone::Faint => "2",
+            Tone::Dim => "2",
         };
         format!("\x1b[{code}m{text}\x1b[0m")
     }
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn colors_depend_on_term_and_no_color() {
         let screen = |term: Option<&str>, no_color: Option<&str>| {
-            let variable = |name: &str| if name == "TERM" { term } else { no_color }.map(str::to_owned);
-            let screen = Screen::new((24, 80), variable, 0);
+            let env_var = |name: &str| if name == "TERM" { term } else { no_color }.map(str::to_owned);
+            let screen = Screen::new((24, 80), env_var, 0);
             (screen.colors, screen.can_redraw)
         };
         assert_eq!(screen(Some("xterm"), None), (true, true));

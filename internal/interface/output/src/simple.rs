@@ -89,11 +89,11 @@ impl Printable for Listing {
 }
 
 /// Returns a comma-separated list of names, or a dash if there are none.
-pub(super) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+pub(super) fn list_or_dash<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     if names.is_empty() { "-".to_owned() } else { names.join(",") }
 }
 
 pub(super) fn notes(notes: &[(bool, String)], screen: Option<&Screen>) -> String {
-    notes.iter().map(|(failed, text)| super::explain::marked(*failed, text, screen)).collect()
+    notes.iter().map(|(failed, text)| super::explain::status_paragraph(*failed, text, screen)).collect()
 }

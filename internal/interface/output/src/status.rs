@@ -64,13 +64,13 @@ impl Status {
     /// Returns the rows whose name or state contains `text`, ignoring case.
     pub fn matching(&self, text: &str) -> Status {
         let text = text.to_lowercase();
-        let has = |words: &[&str]| words.iter().any(|word| word.to_lowercase().contains(&text));
+        let matches_any = |words: &[&str]| words.iter().any(|word| word.to_lowercase().contains(&text));
         let mut status = self.clone();
-        status.deployments.retain(|row| has(&[&row.name, row.status.as_str()]));
-        status.replicas.retain(|row| has(&[&row.id, row.state.as_str(), &row.host, &row.image]));
-        status.routes.retain(|row| has(&[&row.domain, &row.path, &row.deployment, &row.service]));
-        status.certs.0.retain(|row| has(&[&row.domain, &row.last_result]));
-        status.problems.retain(|row| has(&[&row.kind, &row.subject]));
+        status.deployments.retain(|row| matches_any(&[&row.name, row.status.as_str()]));
+        status.replicas.retain(|row| matches_any(&[&row.id, row.state.as_str(), &row.host, &row.image]));
+        status.routes.retain(|row| matches_any(&[&row.domain, &row.path, &row.deployment, &row.service]));
+        status.certs.0.retain(|row| matches_any(&[&row.domain, &row.last_result]));
+        status.problems.retain(|row| matches_any(&[&row.kind, &row.subject]));
         status
     }
 
@@ -108,45 +108,49 @@ impl Status {
         for deployment in &self.deployments {
             for scaled in &deployment.autoscaling {
                 let sentence = format!("{}/{} {}", deployment.name, scaled.service, scaled.text());
-                text += &explain::hanging(&one_line(&sentence), 2, screen);
+                text += &explain::hanging_indent(&one_line(&sentence), 2, screen);
             }
         }
         Some(text).filter(|text| !text.is_empty())
     }
 
     fn previews(&self, screen: Option<&Screen>) -> Option<String> {
-        let sentences = self.deployments.iter().filter_map(|one| Some(one.preview.as_ref()?.sentence(&one.name)));
-        let lines = sentences.map(|sentence| explain::hanging(&one_line(&sentence), 2, screen));
+        let sentences = self
+            .deployments
+            .iter()
+            .filter_map(|deployment| Some(deployment.preview.as_ref()?.status_line(&deployment.name)));
+        let lines = sentences.map(|sentence| explain::hanging_indent(&one_line(&sentence), 2, screen));
         Some(String::from_iter(lines)).filter(|text| !text.is_empty())
     }
 
     /// Returns a deployment's running and desired replica counts, such as `2/3`.
     fn ready(&self, deployment: &deployment::Summary) -> String {
         let replicas = self.replicas.iter().filter(|row| row.deployment == deployment.name);
-        let wanted = replicas.filter(|row| row.urgency() != Urgency::Stopping);
-        let (running, all) = wanted.fold((0, deployment.unplaced_replicas), |(running, all), row| {
-            (running + usize::from(matches!(row.state, ReplicaState::Running | ReplicaState::Completed)), all + 1)
+        let desired = replicas.filter(|row| row.urgency() != Urgency::Stopping);
+        let (running, total) = desired.fold((0, deployment.unplaced_replicas), |(running, total), row| {
+            (running + usize::from(matches!(row.state, ReplicaState::Running | ReplicaState::Completed)), total + 1)
         });
-        format!("{running}/{all}")
+        format!("{running}/{total}")
     }
 
     /// Formats the past failures of replicas that have no current problem.
-    fn mishaps(&self, screen: &Screen) -> String {
+    fn past_failures(&self, screen: &Screen) -> String {
         let recovered = self.replicas.iter().filter(|row| !row.mishaps.text.is_empty() && row.reason().is_empty());
         recovered
-            .map(|row| explain::marked(false, &format!("{}: {}", row.id, row.mishaps.text), Some(screen)))
+            .map(|row| explain::status_paragraph(false, &format!("{}: {}", row.id, row.mishaps.text), Some(screen)))
             .collect()
     }
 
     /// Explains deployments whose problem does not show in any replica, such as a missing host.
-    fn explained_deployments(&self, screen: &Screen) -> String {
+    fn deployment_explanations(&self, screen: &Screen) -> String {
         let is_explained =
             |name: &str| self.replicas.iter().any(|row| row.deployment == name && row.urgency() < Urgency::Running);
-        let held_up = self.deployments.iter().filter(|row| !row.status_details.is_empty() && !is_explained(&row.name));
-        held_up
+        let unexplained =
+            self.deployments.iter().filter(|row| !row.status_details.is_empty() && !is_explained(&row.name));
+        unexplained
             .map(|row| {
                 let text = format!("{}: {}", row.name, row.all_details());
-                explain::marked(row.status != DeploymentStatus::Active, &text, Some(screen))
+                explain::status_paragraph(row.status != DeploymentStatus::Active, &text, Some(screen))
             })
             .collect()
     }
@@ -186,7 +190,7 @@ impl Printable for Status {
 
     fn on_screen(&self, screen: &Screen) -> String {
         // Print problems last, because the start of a long status scrolls out of view.
-        joined([self.sections(screen), self.problems(screen)])
+        join_sections([self.sections(screen), self.problems(screen)])
     }
 
     fn quiet(&self) -> String {
@@ -194,14 +198,14 @@ impl Printable for Status {
     }
 }
 
-fn joined(sections: impl IntoIterator<Item = String>) -> String {
+fn join_sections(sections: impl IntoIterator<Item = String>) -> String {
     sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
 impl Status {
     /// Formats the status with problems first, because a live view shows only the top of the output.
     pub fn problems_first(&self, screen: &Screen) -> String {
-        joined([self.problems(screen), self.sections(screen)])
+        join_sections([self.problems(screen), self.sections(screen)])
     }
 
     fn problems(&self, screen: &Screen) -> String {
@@ -230,7 +234,7 @@ impl Status {
         };
         let sections = [
             section(self.deployments.is_empty(), "Deployments:", &deployments),
-            self.explained_deployments(screen),
+            self.deployment_explanations(screen),
             self.rollouts
                 .unfinished(Some(screen))
                 .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Rollouts:")))
@@ -243,7 +247,7 @@ impl Status {
                 .unwrap_or_default(),
             super::simple::notes(&self.job_notes, Some(screen)),
             section(self.replicas.is_empty(), "Replicas:", &replicas),
-            explain::explain(&self.replicas, Some(screen)) + &self.mishaps(screen),
+            explain::explain(&self.replicas, Some(screen)) + &self.past_failures(screen),
             section(self.routes.is_empty(), "Routes:", &self.routes()),
             if self.certs.is_empty() {
                 String::new()
@@ -254,6 +258,6 @@ impl Status {
                 .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Backups:")))
                 .unwrap_or_default(),
         ];
-        joined(sections)
+        join_sections(sections)
     }
 }

@@ -62,12 +62,12 @@ impl Table {
     /// Renders the table for a terminal, with bold headings and colored states. A line exceeds the terminal width only
     /// if a single word does.
     pub fn fit(&self, screen: &Screen) -> String {
-        let aligned = self.painted(&fitted(&self.widths(), screen.columns), screen);
+        let aligned = self.render_styled(&fit_widths(&self.widths(), screen.columns), screen);
         if !self.rows.iter().any(|cells| has_long_name(cells, screen)) {
             return aligned;
         }
-        let apart = self.with_long_names_apart(screen);
-        if apart.lines().count() < aligned.lines().count() { apart } else { aligned }
+        let split = self.render_with_split_rows(screen);
+        if split.lines().count() < aligned.lines().count() { split } else { aligned }
     }
 
     /// Like [`Self::fit`], for a table whose last column contains sentences: a long cell there wraps onto the following
@@ -77,51 +77,52 @@ impl Table {
         let mut min_widths = widths.clone();
         min_widths.pop();
         min_widths.extend(self.headings.last().map(|heading| measure_text_width(heading)));
-        if fitted(&min_widths, screen.columns).contains(&None) {
+        if fit_widths(&min_widths, screen.columns).contains(&None) {
             return self.fit(screen);
         }
-        wrap(&self.painted(&Vec::from_iter(widths.into_iter().map(Some)), screen), screen.columns)
+        wrap(&self.render_styled(&Vec::from_iter(widths.into_iter().map(Some)), screen), screen.columns)
     }
 
     /// Renders the lines for a terminal. Cells in a column without a width are printed below their rows.
-    fn painted(&self, widths: &[Option<usize>], screen: &Screen) -> String {
-        let rows = self.rows.iter().map(|cells| self.painted_row(cells, widths, screen));
-        self.painted_header(widths, screen) + &String::from_iter(rows)
+    fn render_styled(&self, widths: &[Option<usize>], screen: &Screen) -> String {
+        let rows = self.rows.iter().map(|cells| self.render_row(cells, widths, screen));
+        self.render_header(widths, screen) + &String::from_iter(rows)
     }
 
     /// Renders the lines for a terminal, with columns sized for the rows that have no long name. The other rows keep
     /// only their first column inline.
-    fn with_long_names_apart(&self, screen: &Screen) -> String {
-        let usual_rows = self.rows.iter().filter(|cells| !has_long_name(cells, screen));
-        let usual = Table { headings: self.headings.clone(), rows: usual_rows.cloned().collect() };
-        let usual_widths = fitted(&usual.widths(), screen.columns);
-        let only_name = fitted(&self.widths(), 0);
-        let mut text = self.painted_header(&usual_widths, screen);
+    fn render_with_split_rows(&self, screen: &Screen) -> String {
+        let regular_rows = self.rows.iter().filter(|cells| !has_long_name(cells, screen));
+        let regular = Table { headings: self.headings.clone(), rows: regular_rows.cloned().collect() };
+        let regular_widths = fit_widths(&regular.widths(), screen.columns);
+        let only_name = fit_widths(&self.widths(), 0);
+        let mut text = self.render_header(&regular_widths, screen);
         for cells in &self.rows {
-            let widths = if has_long_name(cells, screen) { &only_name } else { &usual_widths };
-            text += &self.painted_row(cells, widths, screen);
+            let widths = if has_long_name(cells, screen) { &only_name } else { &regular_widths };
+            text += &self.render_row(cells, widths, screen);
         }
         text
     }
 
-    fn painted_header(&self, widths: &[Option<usize>], screen: &Screen) -> String {
-        let kept = self.headings.iter().zip(widths).filter(|(_, width)| width.is_some());
-        let cells = kept.map(|(heading, _)| (heading.clone(), Some(Tone::Heading)));
-        line(cells, &kept_widths(widths), NARROW_GAP, Some(screen))
+    fn render_header(&self, widths: &[Option<usize>], screen: &Screen) -> String {
+        let inline = self.headings.iter().zip(widths).filter(|(_, width)| width.is_some());
+        let cells = inline.map(|(heading, _)| (heading.clone(), Some(Tone::Heading)));
+        line(cells, &inline_widths(widths), NARROW_GAP, Some(screen))
     }
 
-    fn painted_row(&self, cells: &[String], widths: &[Option<usize>], screen: &Screen) -> String {
-        let mut kept = Vec::new();
+    fn render_row(&self, cells: &[String], widths: &[Option<usize>], screen: &Screen) -> String {
+        let mut inline = Vec::new();
         let mut below = Vec::new();
         for ((heading, cell), width) in self.headings.iter().zip(cells).zip(widths) {
             let has_value = !cell.is_empty() && cell != DASH;
             if width.is_some() {
-                kept.push((cell.clone(), tone_of(heading, cell)));
+                inline.push((cell.clone(), tone_of(heading, cell)));
             } else if has_value {
                 below.push(labeled(heading, cell, screen));
             }
         }
-        line(kept.into_iter(), &kept_widths(widths), NARROW_GAP, Some(screen)) + &lines_below(&below, screen.columns)
+        line(inline.into_iter(), &inline_widths(widths), NARROW_GAP, Some(screen))
+            + &lines_below(&below, screen.columns)
     }
 
     fn lines(&self) -> impl Iterator<Item = &Vec<String>> {
@@ -140,7 +141,7 @@ fn has_long_name(cells: &[String], screen: &Screen) -> bool {
     cells.first().is_some_and(|name| measure_text_width(name) > screen.columns / 2)
 }
 
-fn kept_widths(widths: &[Option<usize>]) -> Vec<usize> {
+fn inline_widths(widths: &[Option<usize>]) -> Vec<usize> {
     widths.iter().flatten().copied().collect()
 }
 
@@ -176,16 +177,16 @@ fn tone_of(heading: &str, cell: &str) -> Option<Tone> {
 
 /// Returns the widths of the columns that fit into `max_width`, from left to right, and `None` for the others. The
 /// first column is always kept, because it identifies the rows.
-fn fitted(wanted: &[usize], max_width: usize) -> Vec<Option<usize>> {
+fn fit_widths(natural_widths: &[usize], max_width: usize) -> Vec<Option<usize>> {
     let mut widths = Vec::new();
-    let mut begin = 0;
-    for width in wanted {
-        if !widths.is_empty() && begin + width > max_width {
+    let mut offset = 0;
+    for width in natural_widths {
+        if !widths.is_empty() && offset + width > max_width {
             widths.push(None);
             continue;
         }
         widths.push(Some(*width));
-        begin += width + NARROW_GAP;
+        offset += width + NARROW_GAP;
     }
     widths
 }

@@ -11,21 +11,21 @@ pub fn one_line(text: &str) -> String {
 /// Sanitizes a line of container output for a terminal. Colors are kept; other control characters are removed, so that
 /// the output cannot control the terminal.
 pub fn keep_only_colors(line: &str) -> String {
-    let mut shown = String::with_capacity(line.len());
+    let mut sanitized = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {
         let (before, after) = rest.split_at(at);
         let (color, tail) = after.split_at(color_length(after).unwrap_or_default());
-        shown.push_str(before);
-        shown.push_str(color);
+        sanitized.push_str(before);
+        sanitized.push_str(color);
         let mut tail = tail.chars();
         if color.is_empty() {
             tail.next();
         }
         rest = tail.as_str();
     }
-    shown.push_str(rest);
-    shown
+    sanitized.push_str(rest);
+    sanitized
 }
 
 /// Returns the length in bytes of the color or style sequence (`ESC [ 1 ; 31 m`) at the start of `text`.

@@ -7,7 +7,7 @@ use jaco_proto::v1;
 use jaco_types::{Role, UserError};
 use serde::Serialize;
 
-use super::{newer_daemon, out_of_range};
+use super::{newer_daemon_error, out_of_range};
 use crate::printable::{Printable, Tabular};
 use crate::table::{Table, or_dash};
 use crate::text::{timestamp, timestamp_seconds};
@@ -15,7 +15,7 @@ use crate::text::{timestamp, timestamp_seconds};
 /// Decodes a role from its protobuf value.
 pub fn role(value: i32) -> Result<Role, UserError> {
     let wire = v1::Role::try_from(value).map_err(|_| out_of_range("role", value))?;
-    Role::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
+    Role::try_from(wire).map_err(|unknown| newer_daemon_error(&unknown))
 }
 
 /// A new token, which is shown only once.
@@ -131,7 +131,7 @@ impl Tabular for Tokens {
         table
     }
 
-    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+    fn quiet_values(&self) -> impl Iterator<Item = impl Display> {
         self.tokens.iter().map(|row| &row.identity)
     }
 }

@@ -79,8 +79,8 @@ impl From<v1::UsageResponse> for Usage {
             })
         };
         let mut replicas: Vec<Replica> = wire.replicas.into_iter().filter_map(replica).collect();
-        let busy = |replica: &Replica| (replica.used.processors, replica.used.memory_bytes);
-        replicas.sort_by(|a, b| busy(b).partial_cmp(&busy(a)).unwrap_or(std::cmp::Ordering::Equal));
+        let load = |replica: &Replica| (replica.used.processors, replica.used.memory_bytes);
+        replicas.sort_by(|a, b| load(b).partial_cmp(&load(a)).unwrap_or(std::cmp::Ordering::Equal));
         Usage { nodes: wire.nodes.into_iter().map(node).collect(), replicas }
     }
 }

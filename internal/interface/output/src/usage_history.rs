@@ -85,9 +85,10 @@ impl UsageHistory {
         }
     }
 
-    fn subjects(&self) -> impl Iterator<Item = &[Curve]> {
-        self.curves
-            .chunk_by(|one, next| (&one.kind, &one.deployment, &one.name) == (&next.kind, &next.deployment, &next.name))
+    fn series_by_subject(&self) -> impl Iterator<Item = &[Curve]> {
+        self.curves.chunk_by(|previous, next| {
+            (&previous.kind, &previous.deployment, &previous.name) == (&next.kind, &next.deployment, &next.name)
+        })
     }
 
     fn draw(&self, screen: Option<&Screen>) -> String {
@@ -105,13 +106,15 @@ impl UsageHistory {
         let step = duration(Duration::from_secs(self.step_seconds));
         let mut text = wrapped(&format!("{start} to {end}, in steps of {step}\n"), screen);
         let axis = chart::axis(self.start_ms, self.step_seconds * 1000, self.points);
-        text += &(paint(Tone::Faint, line("UTC", &axis, ["MEAN", "PEAK"]).trim_end()) + "\n");
-        for curves in self.subjects() {
+        text += &(paint(Tone::Dim, line("UTC", &axis, ["MEAN", "PEAK"]).trim_end()) + "\n");
+        for curves in self.series_by_subject() {
             let Some(first) = curves.first() else { continue };
             text += &(paint(Tone::Heading, &one_line(&format!("{} {}", first.kind, first.name))) + "\n");
             for curve in curves {
                 let known = QUANTITIES.iter().find(|quantity| quantity.name == curve.quantity);
-                let Some(quantity) = known.filter(|quantity| quantity.is_main || !self.is_overview) else { continue };
+                let Some(quantity) = known.filter(|quantity| quantity.is_primary || !self.is_overview) else {
+                    continue;
+                };
                 let [mean, peak] =
                     [curve.mean, curve.peak].map(|value| value.map_or("-".to_owned(), quantity.format_value));
                 text += &line(quantity.label, &chart::bars(&curve.means, quantity.min_axis_top), [&mean, &peak]);
@@ -136,7 +139,7 @@ impl Printable for UsageHistory {
     }
 
     fn quiet(&self) -> String {
-        self.subjects().filter_map(<[Curve]>::first).map(|curve| one_line(&curve.name) + "\n").collect()
+        self.series_by_subject().filter_map(<[Curve]>::first).map(|curve| one_line(&curve.name) + "\n").collect()
     }
 }
 

@@ -4,7 +4,7 @@ use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{Divergence, size_text};
 
 use super::facts::{Pruned, VolumeFacts, Volumes};
-use super::simple::{Listing, Sentence, listed};
+use super::simple::{Listing, Sentence, list_or_dash};
 use crate::text::{one_line, timestamp_seconds};
 
 /// Returns the volume name that commands accept.
@@ -26,34 +26,47 @@ pub fn diverged_note(volume: &Volume) -> Option<String> {
     Some(format!("{name} on {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
 }
 
-pub fn list(all: &ListVolumesResponse) -> Listing {
+pub fn list(response: &ListVolumesResponse) -> Listing {
     let row = |volume: &Volume| {
         let copy = match volume.bytes {
             Some(size) if volume.services.is_empty() => format!("{}, {}", state(volume), size_text(size)),
             Some(_) | None => state(volume).to_owned(),
         };
-        (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), copy])
+        (to_view(volume), [name(volume), volume.host.clone(), list_or_dash(&volume.services), copy])
     };
     let missing =
-        all.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..facts(volume) }).collect();
+        response.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..to_view(volume) }).collect();
     let note = |volume: &Volume| {
-        let users = if volume.services.is_empty() { "no service".to_owned() } else { listed(&volume.services) };
+        let users = if volume.services.is_empty() { "no service".to_owned() } else { list_or_dash(&volume.services) };
         (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
     };
     let path_note = |path: &Volume| {
-        (false, format!("Host path {} on {} is used by {}.", name(path), one_line(&path.host), listed(&path.services)))
+        (
+            false,
+            format!(
+                "Host path {} on {} is used by {}.",
+                name(path),
+                one_line(&path.host),
+                list_or_dash(&path.services)
+            ),
+        )
     };
     Listing::new(
-        |mut volumes: Vec<VolumeFacts>| Volumes { replaced: volumes.split_off(all.volumes.len()), volumes, missing },
+        |mut volumes: Vec<VolumeFacts>| Volumes {
+            replaced: volumes.split_off(response.volumes.len()),
+            volumes,
+            missing,
+        },
         ["VOLUME", "NODE", "USED_BY", "COPY"],
-        all.volumes.iter().chain(&all.replaced).map(row),
+        response.volumes.iter().chain(&response.replaced).map(row),
     )
     .with_notes(
-        all.missing
+        response
+            .missing
             .iter()
             .map(note)
-            .chain(all.volumes.iter().filter_map(diverged_note).map(|note| (true, note)))
-            .chain(all.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
+            .chain(response.volumes.iter().filter_map(diverged_note).map(|note| (true, note)))
+            .chain(response.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
     )
 }
 
@@ -75,7 +88,7 @@ pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
                  starts empty.";
     }
     let names = Vec::from_iter(volumes.iter().map(|volume| name(volume))).join("\n");
-    Sentence::new(text, names, &Pruned { volumes: volumes.iter().map(|volume| facts(volume)).collect(), dry_run })
+    Sentence::new(text, names, &Pruned { volumes: volumes.iter().map(|volume| to_view(volume)).collect(), dry_run })
 }
 
 fn state(volume: &Volume) -> &'static str {
@@ -94,7 +107,7 @@ pub fn detail(volume: &Volume) -> Sentence {
     let lines = [
         ("Volume:", &name(volume)),
         ("Node:", &host),
-        ("Used by:", &listed(&services)),
+        ("Used by:", &list_or_dash(&services)),
         ("Copy:", &format!("{}, generation {}", state(volume), volume.generation)),
         (if volume.is_file { "Record:" } else { "In Docker:" }, &engine_name),
         ("Directory:", &mountpoint),
@@ -105,10 +118,10 @@ pub fn detail(volume: &Volume) -> Sentence {
         text += "\nModified by a container, and therefore not updated from the project:";
         text.extend(kept_files.iter().map(|file| format!("\n  {}", one_line(file))));
     }
-    Sentence::new(text, name(volume), &facts(volume))
+    Sentence::new(text, name(volume), &to_view(volume))
 }
 
-fn facts(volume: &Volume) -> VolumeFacts {
+fn to_view(volume: &Volume) -> VolumeFacts {
     let Volume { engine_name, host, mountpoint, services, kept_files, generation, .. } = volume.clone();
     let state = state(volume).to_owned();
     let kind = match (volume.is_anonymous, volume.is_file) {
@@ -139,8 +152,10 @@ pub fn plan(paths: &[(String, String)]) -> String {
     const MAX_COLUMN_WIDTH: usize = 30;
     let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(MAX_COLUMN_WIDTH);
     let mut text = "Project paths:".to_owned();
-    text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
-    if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {
+    text.extend(
+        paths.iter().map(|(path, mount_kind)| format!("\n  {:<width$}  {}", one_line(path), one_line(mount_kind))),
+    );
+    if paths.iter().any(|(_, mount_kind)| mount_kind.starts_with("seeded")) {
         text += "\nA seeded volume is initialized from your files, and pins the replicas that use it to their \
                  node.\nIf nothing writes to the volume, add `:ro` so that the replicas can run on any node.";
     }

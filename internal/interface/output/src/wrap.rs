@@ -47,10 +47,10 @@ fn hanging_indent(pieces: &[Piece], width: usize) -> usize {
         return if column + MIN_COLUMN_WIDTH <= width { column } else { indent + INDENT_STEP };
     }
     let word = strip_ansi_codes(&first.text);
-    let is_mark = first.width() == 1 && !word.contains(char::is_alphanumeric);
+    let is_symbol = first.width() == 1 && !word.contains(char::is_alphanumeric);
     let is_label = word.ends_with(':');
     let is_item = indent == INDENT_STEP;
-    if is_mark || is_label || is_item { indent + INDENT_STEP } else { indent }
+    if is_symbol || is_label || is_item { indent + INDENT_STEP } else { indent }
 }
 
 /// Returns where the last column of a row starts, or `None` for a line without columns.
@@ -66,19 +66,19 @@ fn fill(pieces: &[Piece], indent: usize, width: usize) -> String {
     let mut used = 0;
     for (position, piece) in pieces.iter().enumerate() {
         let fits_here = used + piece.spaces_before + piece.width() <= width;
-        let fits_nowhere = piece.width() > width;
+        let is_too_wide = piece.width() > width;
         // A break here would leave a symbol or label alone on its line, and gain nothing.
-        let stays_with_label = position == 1 && fits_nowhere;
-        let mut blanks = piece.spaces_before;
+        let stays_with_label = position == 1 && is_too_wide;
+        let mut spaces = piece.spaces_before;
         if position > 0 && !fits_here && !stays_with_label {
             text.push('\n');
             used = 0;
             // Reduce the indent if a digest fits only with a smaller one.
-            blanks = if fits_nowhere { indent.min(INDENT_STEP) } else { indent.min(width - piece.width()) };
+            spaces = if is_too_wide { indent.min(INDENT_STEP) } else { indent.min(width - piece.width()) };
         }
-        text += &" ".repeat(blanks);
+        text += &" ".repeat(spaces);
         text += &piece.text;
-        used += blanks + piece.width();
+        used += spaces + piece.width();
     }
     text
 }

@@ -21,18 +21,19 @@ pub(crate) fn base_images(
     dockerfile: &str,
 ) -> BTreeMap<String, ServiceName> {
     let is_same = |a: &str, b: &str| PushedImage::prefix_of(a) == PushedImage::prefix_of(b);
-    let own_image = spec.services.get(service).map_or("", |own| &own.container.image);
+    let service_image = spec.services.get(service).map_or("", |own| &own.container.image);
     let builder_of = |image: &str| {
         // A digest pins specific content, and a reference to the service's own tag means the image in the registry.
-        if image.contains('@') || is_same(image, own_image) {
+        if image.contains('@') || is_same(image, service_image) {
             return None;
         }
         let mut built = spec.services.iter().filter(|(_, other)| other.build.is_some());
         built.find(|(_, other)| is_same(image, &other.container.image)).map(|(name, _)| name.clone())
     };
-    let named = parse_dockerfile::parse(dockerfile).map(|parsed| images(&parsed, build)).unwrap_or_default();
+    let referenced_images =
+        parse_dockerfile::parse(dockerfile).map(|parsed| images(&parsed, build)).unwrap_or_default();
     let is_declared = |image: &String| build.additional_contexts.keys().any(|name| is_same(name, image));
-    let undeclared = named.iter().filter(|image| !is_declared(image)).map(|image| (image, image));
+    let undeclared = referenced_images.iter().filter(|image| !is_declared(image)).map(|image| (image, image));
     let declared = build.additional_contexts.iter().filter_map(|(name, context)| match context {
         AdditionalContext::Image(image) => Some((name, image)),
         AdditionalContext::Files(_) | AdditionalContext::Service(_) => None,
@@ -52,18 +53,18 @@ fn images(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeSet<String> {
         stages.iter().take(end).rposition(has_name).or_else(|| name.parse().ok())
     };
     let target = build.target.as_ref().map_or(stages.len().checked_sub(1), |name| stage_before(stages.len(), name));
-    let mut needed = BTreeSet::from_iter(target);
+    let mut required_stages = BTreeSet::from_iter(target);
     let mut images = BTreeSet::new();
     for (index, stage) in stages.iter().enumerate().rev() {
-        if !needed.contains(&index) {
+        if !required_stages.contains(&index) {
             continue;
         }
         for source in sources(stage) {
             match expand(source, &variables).map(|name| (stage_before(index, &name), name)) {
-                Some((Some(earlier), _)) => _ = needed.insert(earlier),
+                Some((Some(earlier), _)) => _ = required_stages.insert(earlier),
                 Some((None, image)) => _ = images.insert(image),
                 // For example, `FROM base-$TARGETARCH` can select any of the earlier stages.
-                None => needed.extend(0..index),
+                None => required_stages.extend(0..index),
             }
         }
     }
@@ -93,8 +94,8 @@ fn variables(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeMap<String,
     for declaration in dockerfile.global_args().flat_map(|line| line.arguments.value.split_whitespace()) {
         let (name, default) =
             declaration.split_once('=').map_or((declaration, None), |(name, text)| (name, Some(text)));
-        let given = build.args.get(name).map(|value| value.reveal().to_owned());
-        let value = given.or_else(|| expand(default?, &variables));
+        let build_arg = build.args.get(name).map(|value| value.reveal().to_owned());
+        let value = build_arg.or_else(|| expand(default?, &variables));
         variables.extend(value.map(|value| (name.to_owned(), value)));
     }
     variables

@@ -14,7 +14,7 @@ use jaco_manifest::{COMPOSE_NAMES, Files, ProjectRequest, ReadError};
 use crate::error::Problem;
 use crate::local::list_files;
 use crate::project_dirs::{ProjectDirs, Untracked};
-use crate::tree::lexical;
+use crate::tree::normalize_lexically;
 
 /// The entries of `.git` that `git describe` needs. The others may contain a CI job's token.
 const GIT_HISTORY_ENTRIES: [&str; 6] = ["HEAD", "index", "objects", "packed-refs", "refs", "shallow"];
@@ -35,7 +35,8 @@ impl Branch {
     /// Fails if Git is missing or fails, or if it tracks no file in the project directory.
     pub fn of(request: &ProjectRequest, allowed: &[String], allows_outside: bool) -> io::Result<Option<Branch>> {
         let directories = request.compose.iter().chain(&request.jaco_path).filter_map(|file| Path::new(file).parent());
-        let Some(dirs) = directories.map(|directory| ProjectDirs::of(directory, false)).find(|one| one.is_in_git)
+        let Some(dirs) =
+            directories.map(|directory| ProjectDirs::of(directory, false)).find(|candidate| candidate.is_in_git)
         else {
             return Ok(None);
         };
@@ -50,45 +51,45 @@ impl Branch {
         // Do not resolve symlinks, because the branch may have replaced an allowed path with one.
         let current = Path::new(".").canonicalize()?;
         let history = GIT_HISTORY_ENTRIES.map(|name| dirs.root.join(".git").join(name));
-        let allowed = allowed.iter().map(|path| lexical(&current.join(path))).chain(history).collect();
+        let allowed = allowed.iter().map(|path| normalize_lexically(&current.join(path))).chain(history).collect();
         Ok(Some(Branch { untracked: Untracked { root: dirs.root, tracked, allowed }, base: dirs.base, allows_outside }))
     }
 
     /// Returns whether a file is a manifest with a default name, which a CI job may have generated.
-    fn is_default_manifest(&self, real: &Path) -> bool {
-        let name = real.file_name().and_then(OsStr::to_str).unwrap_or_default().replacen(".override", "", 1);
-        real.parent() == Some(&self.base)
+    fn is_default_manifest(&self, real_path: &Path) -> bool {
+        let name = real_path.file_name().and_then(OsStr::to_str).unwrap_or_default().replacen(".override", "", 1);
+        real_path.parent() == Some(&self.base)
             && COMPOSE_NAMES.iter().chain(&["jaco.yaml", "jaco.yml"]).any(|known| *known == name)
     }
 
     /// Wraps `files` so that a manifest can read only the branch's tracked files and the files passed on the command
     /// line.
     pub fn guard<'a>(&'a self, files: &'a dyn Files, request: &'a ProjectRequest) -> impl Files + 'a {
-        Guarded { branch: self, files, request }
+        GuardedFiles { branch: self, files, request }
     }
 }
 
-struct Guarded<'a> {
+struct GuardedFiles<'a> {
     branch: &'a Branch,
     files: &'a dyn Files,
     request: &'a ProjectRequest,
 }
 
-impl Files for Guarded<'_> {
+impl Files for GuardedFiles<'_> {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         let ProjectRequest { jaco_path, compose, env_files, .. } = self.request;
-        let Ok(real) = Path::new(path).canonicalize() else { return self.files.read(path) };
+        let Ok(real_path) = Path::new(path).canonicalize() else { return self.files.read(path) };
         // The branch may have replaced an explicitly passed file with a symlink.
-        let is_named = jaco_path.iter().chain(compose).chain(env_files).any(|named| named == path)
+        let is_explicit = jaco_path.iter().chain(compose).chain(env_files).any(|explicit_path| explicit_path == path)
             && !Path::new(path).is_symlink();
         let Branch { untracked, allows_outside, .. } = self.branch;
-        if !is_named && !self.branch.is_default_manifest(&real) {
-            if untracked.contains(&real) {
+        if !is_explicit && !self.branch.is_default_manifest(&real_path) {
+            if untracked.contains(&real_path) {
                 return Err(ReadError::Failed(Problem::Untracked.to_string()));
             }
-            if !real.starts_with(&untracked.root) && !allows_outside {
+            if !real_path.starts_with(&untracked.root) && !allows_outside {
                 return Err(ReadError::Failed(
-                    Problem::Outside { absolute: real, root: untracked.root.clone() }.to_string(),
+                    Problem::Outside { absolute: real_path, root: untracked.root.clone() }.to_string(),
                 ));
             }
         }
@@ -114,7 +115,7 @@ mod tests {
     use jaco_manifest::{Disk, check};
 
     use super::*;
-    use crate::{Becomes, BuildChoices, Choices, Project, contexts, scan, withhold};
+    use crate::{BuildOptions, Choices, Project, Representation, contexts, scan, withhold};
 
     /// The checkout contains secrets of the original deployment that the branch does not declare.
     const CHECKOUT: &str = "git init -q; mkdir app; echo 'deployment: p' >jaco.yaml; echo 'FROM scratch' >app/Dockerfile; \
@@ -150,12 +151,12 @@ mod tests {
             return Err(error.message.clone());
         }
         let mut got = Vec::from_iter(spec.services["a"].container.environment.values().map(ToString::to_string));
-        got.extend(found.plan.iter().map(|path| match path.becomes {
-            Becomes::EmptiedVolume => "empty".to_owned(),
+        got.extend(found.plan.iter().map(|path| match path.representation {
+            Representation::EmptiedVolume => "empty".to_owned(),
             _ => format!("{} file", path.files),
         }));
         got.extend(found.warning);
-        for files in contexts(project, &BuildChoices::default()).map_err(|error| error.message)?.into_values() {
+        for files in contexts(project, &BuildOptions::default()).map_err(|error| error.message)?.into_values() {
             got.extend(files.context.unwrap().entries.iter().map(|entry| entry.path.clone()).chain(files.warning));
         }
         Ok(got.join("; "))

@@ -26,7 +26,7 @@ const MAX_LISTED_ENTRIES: usize = 3;
 
 /// The operator's build options.
 #[derive(Debug, Clone, Default)]
-pub struct BuildChoices {
+pub struct BuildOptions {
     /// Whether services that have an `image` are also built.
     pub all: bool,
     /// Whether files outside the project may be uploaded.
@@ -43,7 +43,7 @@ pub struct BuildFiles {
     /// The additional contexts that are directories, by name.
     pub additional: BTreeMap<String, Arc<Context>>,
     /// The services that build this build's base images, keyed by the image reference (a tag).
-    pub bases: BTreeMap<String, ServiceName>,
+    pub base_image_services: BTreeMap<String, ServiceName>,
     /// A warning that lists the files excluded from a preview.
     pub warning: Option<String>,
 }
@@ -57,8 +57,8 @@ impl BuildFiles {
 }
 
 /// Returns the build inputs of each service that is built.
-pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
-    let dirs = project.dirs(choices.allow_outside);
+pub fn contexts(project: Project<'_>, options: &BuildOptions) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
+    let dirs = project.dirs(options.allow_outside);
     let builds = || project.spec.services.iter().filter_map(|(name, service)| Some((name, service.build.as_deref()?)));
     let container_secrets = project.spec.secrets.iter().filter(|(key, _)| key.starts_with("secrets."));
     let sources =
@@ -66,22 +66,22 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
     let secret_files =
         sources.filter_map(|source| if let SecretSource::File(path) = source { Some(dirs.locate(path)) } else { None });
     let secret_files = secret_files.chain(project.withheld.into_iter().flatten().cloned());
-    let reader = Reader { secret_files: secret_files.collect(), dirs, cache: choices.cache.as_deref() };
+    let reader = Reader { secret_files: secret_files.collect(), dirs, cache: options.cache.as_deref() };
     let mut read: Vec<(&BuildSpec, Option<Arc<Context>>)> = Vec::new();
     let mut contexts = BTreeMap::new();
-    for (name, build) in builds().filter(|(_, build)| choices.all || !build.is_optional) {
+    for (name, build) in builds().filter(|(_, build)| options.all || !build.is_optional) {
         let service_error = |error: ProjectError| UserError::from(error).with("service", name);
-        if let Some(obstacle) = &build.deferred_error {
-            return Err(service_error(ProjectError::Unbuildable { obstacle: obstacle.clone() }));
+        if let Some(deferred_error) = &build.deferred_error {
+            return Err(service_error(ProjectError::Unbuildable { reason: deferred_error.clone() }));
         }
-        let same =
+        let cached =
             read.iter().find(|(other, _)| other.context == build.context && other.dockerfile == build.dockerfile);
         let (context, dockerfile) = match &build.context {
             BuildContext::Url(_) => (None, Vec::new()),
             BuildContext::Directory(path) => {
                 let root = reader.root(path).map_err(service_error)?;
                 let dockerfile = reader.dockerfile(path, &build.dockerfile).map_err(service_error)?;
-                let context = match same {
+                let context = match cached {
                     Some((_, context)) => context.clone(),
                     None => Some(reader.context(path, &root, Some(&dockerfile)).map_err(service_error)?),
                 };
@@ -94,8 +94,11 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
             let context = reader.root(path).and_then(|root| reader.context(path, &root, None));
             additional.insert(key.clone(), context.map_err(service_error)?);
         }
-        let bases = base_images(project.spec, name, build, &String::from_utf8_lossy(&dockerfile));
-        contexts.insert(name.clone(), BuildFiles { context, additional, bases, warning: reader.dirs.take_warning() });
+        let base_image_services = base_images(project.spec, name, build, &String::from_utf8_lossy(&dockerfile));
+        contexts.insert(
+            name.clone(),
+            BuildFiles { context, additional, base_image_services, warning: reader.dirs.take_warning() },
+        );
     }
     Ok(contexts)
 }
@@ -104,9 +107,9 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
 pub fn build_secrets(
     project: Project<'_>,
     build: &BuildSpec,
-    choices: &BuildChoices,
+    options: &BuildOptions,
 ) -> Result<BTreeMap<String, Vec<u8>>, UserError> {
-    let dirs = project.dirs(choices.allow_outside);
+    let dirs = project.dirs(options.allow_outside);
     let value = |id: &str, source: &SecretSource| match source {
         SecretSource::File(path) => read_file(&dirs, path, MAX_SECRET_BYTES),
         SecretSource::Environment(name) => {
@@ -199,14 +202,17 @@ fn check_size(path: &str, listing: &Listing, dockerfile_bytes: u64) -> Result<()
     if total <= MAX_CONTEXT_BYTES {
         return Ok(());
     }
-    let mut tops: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut top_level_sizes: BTreeMap<&str, u64> = BTreeMap::new();
     for (file, bytes) in listing.files() {
-        let sum = tops.entry(file.split('/').next().unwrap_or(file)).or_default();
+        let sum = top_level_sizes.entry(file.split('/').next().unwrap_or(file)).or_default();
         *sum = sum.saturating_add(bytes);
     }
-    let by_size = BTreeSet::from_iter(tops.into_iter().map(|(top, bytes)| (bytes, top)));
-    let largest =
-        by_size.iter().rev().take(MAX_LISTED_ENTRIES).map(|(bytes, top)| format!("{top} {}", size_text(*bytes)));
+    let by_size = BTreeSet::from_iter(top_level_sizes.into_iter().map(|(entry_name, bytes)| (bytes, entry_name)));
+    let largest = by_size
+        .iter()
+        .rev()
+        .take(MAX_LISTED_ENTRIES)
+        .map(|(bytes, entry_name)| format!("{entry_name} {}", size_text(*bytes)));
     let largest = Vec::from_iter(largest).join(", ");
     Err(ProjectError::ContextTooLarge { path: path.to_owned(), bytes: total, largest })
 }

@@ -21,13 +21,13 @@ pub struct Context {
     /// The digest of the entries.
     pub digest: String,
     /// The content of [`ADDED_DOCKERFILE`].
-    added: Option<Vec<u8>>,
+    added_dockerfile: Option<Vec<u8>>,
 }
 
 impl Context {
     /// Opens one of the context's files.
     pub fn open(&self, entry: &ContextEntry) -> io::Result<Box<dyn Read>> {
-        match &self.added {
+        match &self.added_dockerfile {
             Some(text) if entry.path == ADDED_DOCKERFILE => Ok(Box::new(Cursor::new(text.clone()))),
             Some(_) | None => Ok(Box::new(File::open(self.root.join(&entry.path))?)),
         }
@@ -43,8 +43,8 @@ pub(crate) struct Listing {
 /// Returns the ignore rules for a context. A file next to the Dockerfile, such as `web.Dockerfile.dockerignore`,
 /// replaces the one in the context root.
 pub(crate) fn rules(root: &Path, dockerfile: Option<&Path>) -> io::Result<DockerIgnore> {
-    let beside = dockerfile.map(|dockerfile| dockerfile.with_added_extension("dockerignore"));
-    for file in beside.into_iter().chain([root.join(".dockerignore")]) {
+    let dockerfile_ignore_file = dockerfile.map(|dockerfile| dockerfile.with_added_extension("dockerignore"));
+    for file in dockerfile_ignore_file.into_iter().chain([root.join(".dockerignore")]) {
         let rules = match std::fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             read => {
@@ -62,19 +62,19 @@ impl Listing {
         let mut entries = Vec::new();
         // The excluded ancestors of the current entry. They are added to the listing only if an exception pattern
         // re-includes a path below them.
-        let mut excluded: Vec<(String, Metadata)> = Vec::new();
+        let mut excluded_ancestors: Vec<(String, Metadata)> = Vec::new();
         walk(root, |path, metadata| {
             let name = path.to_string_lossy().into_owned();
             if name.is_empty() {
                 return Ok(true);
             }
-            excluded.retain(|(directory, _)| path.starts_with(directory));
+            excluded_ancestors.retain(|(directory, _)| path.starts_with(directory));
             if rules.excludes(&name) {
-                let enters = metadata.is_dir() && rules.may_include_below(&name);
-                if enters {
-                    excluded.push((name, metadata.clone()));
+                let should_descend = metadata.is_dir() && rules.may_include_below(&name);
+                if should_descend {
+                    excluded_ancestors.push((name, metadata.clone()));
                 }
-                return Ok(enters);
+                return Ok(should_descend);
             }
             let is_special = !(metadata.is_dir() || metadata.is_file() || metadata.is_symlink());
             if is_special || name == ADDED_DOCKERFILE || is_secret(&root.join(path)) {
@@ -83,7 +83,7 @@ impl Listing {
             if path.to_str().is_none() {
                 return Err(io::Error::other("the file name is not valid UTF-8"));
             }
-            entries.append(&mut excluded);
+            entries.append(&mut excluded_ancestors);
             entries.push((name, metadata.clone()));
             if entries.len() >= MAX_CONTEXT_ENTRIES {
                 return Err(io::Error::other(format!(
@@ -101,7 +101,7 @@ impl Listing {
     }
 
     /// Hashes the files. `added_dockerfile` is the content of the Dockerfile, if the listing does not include it.
-    pub(crate) fn read(self, added: Option<Vec<u8>>, digests: &mut Digests) -> io::Result<Context> {
+    pub(crate) fn read(self, added_dockerfile: Option<Vec<u8>>, digests: &mut Digests) -> io::Result<Context> {
         let entry = |(path, metadata): (String, Metadata)| {
             let absolute = self.root.join(&path);
             let content = content(&absolute, &metadata, digests).map_err(at_path(Path::new(".").join(&path)))?;
@@ -110,12 +110,12 @@ impl Listing {
             Ok(ContextEntry { path, mode, content })
         };
         let mut entries = self.entries.into_iter().map(entry).collect::<io::Result<Vec<_>>>()?;
-        if let Some(text) = &added {
+        if let Some(text) = &added_dockerfile {
             let content = ContextContent::File { bytes: text.len() as u64, digest: Sha256::digest(text).into() };
             let index = entries.partition_point(|entry| Path::new(&entry.path) < Path::new(ADDED_DOCKERFILE));
             entries.insert(index, ContextEntry { path: ADDED_DOCKERFILE.to_owned(), mode: 0o644, content });
         }
-        Ok(Context { root: self.root, digest: context_digest(&entries), entries, added })
+        Ok(Context { root: self.root, digest: context_digest(&entries), entries, added_dockerfile })
     }
 }
 

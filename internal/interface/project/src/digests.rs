@@ -18,13 +18,13 @@ const MIN_CACHED_CONTEXT_BYTES: u64 = 16 << 20;
 const SETTLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A hash of the metadata that changes whenever a file changes.
-type Version = [u8; 32];
+type Fingerprint = [u8; 32];
 
 /// The file digests of one context.
 pub(crate) struct Digests {
     file: Option<PathBuf>,
-    known: HashMap<Version, [u8; 32]>,
-    used: HashMap<Version, [u8; 32]>,
+    cached_digests: HashMap<Fingerprint, [u8; 32]>,
+    used: HashMap<Fingerprint, [u8; 32]>,
     bytes: u64,
     settled_before: SystemTime,
 }
@@ -36,17 +36,21 @@ impl Digests {
         let file = cache.map(|cache| cache.join(hex::encode(Sha256::digest(context.as_os_str().as_encoded_bytes()))));
         let cached = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         let intact = cached.split_last_chunk::<32>().filter(|(records, sum)| Sha256::digest(records)[..] == sum[..]);
-        let (halves, _) = intact.map_or(&[][..], |(records, _)| records).as_chunks::<32>();
-        let known = halves.as_chunks::<2>().0.iter().map(|[version, digest]| (*version, *digest)).collect();
-        Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLE_PERIOD }
+        let (chunks, _) = intact.map_or(&[][..], |(records, _)| records).as_chunks::<32>();
+        let cached_digests =
+            chunks.as_chunks::<2>().0.iter().map(|[fingerprint, digest]| (*fingerprint, *digest)).collect();
+        Digests { file, cached_digests, used: HashMap::new(), bytes: 0, settled_before: now - SETTLE_PERIOD }
     }
 
     /// Returns the digest of a file. `listed` is the file's metadata from when the context was listed.
     pub(crate) fn of(&mut self, path: &Path, listed: &Metadata) -> io::Result<[u8; 32]> {
-        let version = version(listed);
-        let digest = self.known.get(&version).map_or_else(|| hash(path, &version), |known| Ok(*known))?;
+        let fingerprint = fingerprint(listed);
+        let digest = self
+            .cached_digests
+            .get(&fingerprint)
+            .map_or_else(|| hash(path, &fingerprint), |cached_digests| Ok(*cached_digests))?;
         if SystemTime::UNIX_EPOCH + Duration::from_secs(listed.ctime().unsigned_abs() + 1) < self.settled_before {
-            self.used.insert(version, digest);
+            self.used.insert(fingerprint, digest);
         }
         self.bytes += listed.len();
         Ok(digest)
@@ -54,29 +58,30 @@ impl Digests {
 
     /// Writes the digests used in this run to the cache.
     pub(crate) fn save(self) -> io::Result<()> {
-        let should_save = self.bytes >= MIN_CACHED_CONTEXT_BYTES && self.used != self.known;
+        let should_save = self.bytes >= MIN_CACHED_CONTEXT_BYTES && self.used != self.cached_digests;
         if !should_save {
             return Ok(());
         }
         let Some(file) = &self.file else { return Ok(()) };
         let Some(dir) = file.parent() else { return Ok(()) };
-        let records = Vec::from_iter(self.used.into_iter().flat_map(|(version, digest)| [version, digest]).flatten());
+        let records =
+            Vec::from_iter(self.used.into_iter().flat_map(|(fingerprint, digest)| [fingerprint, digest]).flatten());
         std::fs::create_dir_all(dir)?;
         let content = [&records[..], &Sha256::digest(&records)[..]].concat();
         AtomicFile::unique_in(dir, ".tmp")?.commit_with(&content, file, Durability::Unsynced)
     }
 }
 
-fn version(file: &Metadata) -> Version {
+fn fingerprint(file: &Metadata) -> Fingerprint {
     let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()].map(i64::cast_unsigned);
     let fields = [file.dev(), file.ino(), file.len()].into_iter().chain(times);
     fields.fold(Sha256::new(), |hash, field| hash.chain_update(field.to_be_bytes())).finalize().into()
 }
 
-fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
+fn hash(path: &Path, listed: &Fingerprint) -> io::Result<[u8; 32]> {
     let file = File::open(path)?;
     let digest = jaco_fs::sha256(&file)?.digest();
-    if version(&file.metadata()?) != *listed {
+    if fingerprint(&file.metadata()?) != *listed {
         return Err(io::Error::other("the file changed while it was being read"));
     }
     Ok(digest)

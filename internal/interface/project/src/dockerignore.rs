@@ -35,11 +35,11 @@ impl DockerIgnore {
     /// Returns whether an exception could re-include something in this excluded directory. If not, the directory does
     /// not need to be readable.
     pub(crate) fn may_include_below(&self, directory: &str) -> bool {
-        let inside = format!("{directory}/");
+        let prefix = format!("{directory}/");
         self.0.iter().filter(|rule| rule.is_exception).any(|Rule { pattern, .. }| {
             let literal = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
-            let is_deeper = pattern.contains("**") || pattern.matches('/').count() >= inside.matches('/').count();
-            is_deeper && (literal.starts_with(&inside) || inside.starts_with(literal))
+            let is_deeper = pattern.contains("**") || pattern.matches('/').count() >= prefix.matches('/').count();
+            is_deeper && (literal.starts_with(&prefix) || prefix.starts_with(literal))
         })
     }
 }
@@ -47,18 +47,18 @@ impl DockerIgnore {
 impl Rule {
     fn parse(line: &str) -> Option<Rule> {
         let exception = line.strip_prefix('!').map(str::trim);
-        let written = exception.unwrap_or(line);
-        if written.is_empty() {
+        let raw_pattern = exception.unwrap_or(line);
+        if raw_pattern.is_empty() {
             return None;
         }
-        let pattern = cleaned(written);
+        let pattern = normalize_pattern(raw_pattern);
         let regex = Regex::new(&format!("(?s)^{}(?:/|$)", expression(&pattern)?)).ok()?;
         Some(Rule { pattern, regex, is_exception: exception.is_some() })
     }
 }
 
 /// Removes `.` and `..` components, and leading and trailing slashes, from a pattern.
-fn cleaned(pattern: &str) -> String {
+fn normalize_pattern(pattern: &str) -> String {
     let path = jaco_manifest::project_paths::normalize(&format!("./{pattern}"));
     path.strip_prefix("./").unwrap_or(&path).to_owned()
 }

@@ -12,8 +12,8 @@ pub(crate) enum ProjectError {
     #[error("{path}: {problem}")]
     Invalid { path: String, problem: Problem },
     /// A flag refers to a directory that does not become a volume.
-    #[error("no service mounts {given} as a writable directory; use the path as written in the compose file")]
-    NoSuchVolume { given: String },
+    #[error("no service mounts {argument} as a writable directory; use the path as written in the compose file")]
+    NoSuchVolume { argument: String },
     #[error("{path}: {first} and {second} are mutually exclusive")]
     ConflictingChoices { path: String, first: &'static str, second: &'static str },
     #[error(
@@ -30,8 +30,8 @@ pub(crate) enum ProjectError {
     )]
     FilesTooLarge { bytes: u64, limit_bytes: u64, largest: String },
     /// The compose file parser found a key that prevents the service from being built.
-    #[error("{obstacle}")]
-    Unbuildable { obstacle: String },
+    #[error("{reason}")]
+    Unbuildable { reason: String },
     #[error("the total size of a build's secrets exceeds the limit of {}", size_text(MAX_SECRET_BYTES as u64))]
     BuildSecretsTooLarge,
     #[error(
@@ -52,8 +52,8 @@ pub(crate) enum Problem {
     Missing,
     #[error("{} is outside the project {}; pass --allow-outside to upload it", .absolute.display(), .root.display())]
     Outside { absolute: PathBuf, root: PathBuf },
-    #[error("previews do not receive this file; create a version for previews at {own_path}")]
-    WithheldFromPreview { own_path: String },
+    #[error("previews do not receive this file; create a version for previews at {preview_path}")]
+    WithheldFromPreview { preview_path: String },
     #[error("previews do not receive files that Git does not track; `git add` it, or pass --allow-untracked PATH")]
     Untracked,
     #[error("cannot copy the directory while {0}")]
@@ -103,18 +103,18 @@ pub(crate) fn invalid(path: &str, problem: impl Into<Problem>) -> ProjectError {
 
 impl From<ProjectError> for UserError {
     fn from(error: ProjectError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            ProjectError::Invalid { path, .. } => coded(ErrorCode::ProjectFileInvalid).with("path", path),
-            ProjectError::NoSuchVolume { .. } | ProjectError::ConflictingChoices { .. } => coded(ErrorCode::Usage),
-            ProjectError::Unbuildable { .. } => coded(ErrorCode::ValidationFailed),
-            ProjectError::SecretsTooLarge { .. } => coded(ErrorCode::RequestTooLarge),
+            ProjectError::Invalid { path, .. } => with_code(ErrorCode::ProjectFileInvalid).with("path", path),
+            ProjectError::NoSuchVolume { .. } | ProjectError::ConflictingChoices { .. } => with_code(ErrorCode::Usage),
+            ProjectError::Unbuildable { .. } => with_code(ErrorCode::ValidationFailed),
+            ProjectError::SecretsTooLarge { .. } => with_code(ErrorCode::RequestTooLarge),
             ProjectError::FilesTooLarge { limit_bytes, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit_bytes)
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit_bytes)
             }
-            ProjectError::BuildSecretsTooLarge => coded(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
+            ProjectError::BuildSecretsTooLarge => with_code(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
             ProjectError::ContextTooLarge { path, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", MAX_CONTEXT_BYTES).with("path", path)
+                with_code(ErrorCode::RequestTooLarge).with("limit", MAX_CONTEXT_BYTES).with("path", path)
             }
         }
     }

@@ -24,10 +24,10 @@ mod scan;
 mod tree;
 
 pub use branch::Branch;
-pub use builds::{BuildChoices, BuildFiles, build_secrets, contexts};
+pub use builds::{BuildFiles, BuildOptions, build_secrets, contexts};
 pub use context::Context;
 pub use local::{LocalMounts, local_mounts};
-pub use plan::{Becomes, Choices, Found, PlanEntry, ProjectScan};
+pub use plan::{Choices, PlanEntry, ProjectScan, Representation, ScannedPath};
 pub use preview::withhold;
 pub use scan::{Project, scan};
 pub use tree::Blob;

@@ -25,7 +25,7 @@ pub struct Choices {
 
 /// What the client reports to the cluster about a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum ScannedPath {
     /// A single file.
     File(BlobId),
     /// A read-only directory.
@@ -35,7 +35,7 @@ pub enum Found {
     /// Like `Seed`, but a volume that has already been written to is left unchanged.
     KeptSeed(BlobId),
     /// A writable directory that does not exist locally.
-    Nothing,
+    Missing,
     /// Live data, with the reason for that classification. Its volume must already exist in the cluster.
     LiveData(String),
     /// Live data that is copied once.
@@ -46,7 +46,7 @@ pub enum Found {
 
 /// What a path becomes in the cluster, as shown to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Becomes {
+pub enum Representation {
     /// The value of the secret or config with this key.
     Secret(String),
     /// A read-only directory.
@@ -73,7 +73,7 @@ pub struct PlanEntry {
     /// The path as written in the spec.
     pub path: String,
     /// What the path becomes in the cluster.
-    pub becomes: Becomes,
+    pub representation: Representation,
     /// The number of project files that are uploaded for the path.
     pub files: usize,
     /// The total size of those files.
@@ -82,8 +82,8 @@ pub struct PlanEntry {
 
 impl PlanEntry {
     /// Creates an entry for a path with no project files to upload.
-    pub(crate) fn without_files(path: &str, becomes: Becomes) -> Self {
-        PlanEntry { path: path.to_owned(), becomes, files: 0, bytes: 0 }
+    pub(crate) fn without_files(path: &str, representation: Representation) -> Self {
+        PlanEntry { path: path.to_owned(), representation, files: 0, bytes: 0 }
     }
 }
 
@@ -91,7 +91,7 @@ impl PlanEntry {
 #[derive(Default)]
 pub struct ProjectScan {
     /// What was found at each path in the spec.
-    pub paths: BTreeMap<String, Found>,
+    pub paths: BTreeMap<String, ScannedPath>,
     /// The paths selected by [`Choices::merge_files`].
     pub merged: BTreeSet<String>,
     /// The archives that the paths refer to.

@@ -45,7 +45,7 @@ mod tests {
     use jaco_manifest::{Disk, ProjectRequest, check};
 
     use super::*;
-    use crate::{Becomes, BuildChoices, Choices, Project, contexts, scan};
+    use crate::{BuildOptions, Choices, Project, Representation, contexts, scan};
 
     const PROJECT: &str = r#"
         mkdir .git app data; echo data >.gitignore; touch data/rows
@@ -76,8 +76,8 @@ services: {a: {build: app, env_file: app/app.env, secrets: [key], configs: [env]
         assert_eq!(found.secrets["configs.env"], b"WORD=try\n");
         let planned = |path: &str| found.plan.iter().find(|planned| planned.path == path).unwrap();
         assert_eq!((planned("./app").files, planned("./.env").bytes), (1, "WORD=try\n".len() as u64));
-        assert_eq!(planned("./data").becomes, Becomes::EmptiedVolume);
-        let context = contexts(project, &BuildChoices::default()).unwrap().remove("a").unwrap().context.unwrap();
+        assert_eq!(planned("./data").representation, Representation::EmptiedVolume);
+        let context = contexts(project, &BuildOptions::default()).unwrap().remove("a").unwrap().context.unwrap();
         assert!(context.entries.iter().map(|entry| &entry.path).eq(["Dockerfile"]));
     }
 }

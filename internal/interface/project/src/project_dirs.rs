@@ -55,7 +55,7 @@ impl<'a> ProjectDirs<'a> {
         ProjectDirs { base, root, is_in_git, allow_outside, untracked: None, excluded: RefCell::default() }
     }
 
-    pub(crate) fn without(self, untracked: Option<&'a Untracked>) -> Self {
+    pub(crate) fn with_untracked(self, untracked: Option<&'a Untracked>) -> Self {
         ProjectDirs { untracked, ..self }
     }
 
@@ -87,28 +87,28 @@ impl<'a> ProjectDirs<'a> {
 
     /// Returns the absolute local path, with symlinks resolved if it exists.
     pub(crate) fn locate(&self, path: &str) -> PathBuf {
-        let below_home = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
-        let absolute = below_home.unwrap_or_else(|| self.base.join(path));
+        let home_path = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+        let absolute = home_path.unwrap_or_else(|| self.base.join(path));
         absolute.canonicalize().unwrap_or(absolute)
     }
 
     /// Returns the `.preview` file that replaces `path`, an env file or secret file of the original deployment.
     pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
-        let own = format!("{path}{PREVIEW_SUFFIX}");
-        if !self.locate(&own).exists() {
-            return Err(invalid(path, Problem::WithheldFromPreview { own_path: own }));
+        let preview_path = format!("{path}{PREVIEW_SUFFIX}");
+        if !self.locate(&preview_path).exists() {
+            return Err(invalid(path, Problem::WithheldFromPreview { preview_path }));
         }
-        self.locate_allowed(&own)
+        self.locate_allowed(&preview_path)
     }
 
     /// Like [`Self::locate`], but checks that the path may be read.
     pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, ProjectError> {
-        let absolute = self.locate_named(path)?;
+        let absolute = self.locate_explicit(path)?;
         if self.is_untracked(&absolute) { Err(invalid(path, Problem::Untracked)) } else { Ok(absolute) }
     }
 
     /// Like `locate_allowed`, for a path that the operator passed explicitly and that therefore may be untracked.
-    pub(crate) fn locate_named(&self, path: &str) -> Result<PathBuf, ProjectError> {
+    pub(crate) fn locate_explicit(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate(path);
         match absolute.metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(invalid(path, Problem::Missing)),

@@ -17,7 +17,7 @@ use jaco_types::{BlobId, DeploymentSpec, MAX_SECRET_BYTES, ProjectMount, SecretS
 use crate::branch::Branch;
 use crate::error::{Problem, ProjectError, invalid};
 use crate::local::LocalMounts;
-use crate::plan::{Becomes, Choices, Found, PlanEntry, ProjectScan};
+use crate::plan::{Choices, PlanEntry, ProjectScan, Representation, ScannedPath};
 use crate::project_dirs::ProjectDirs;
 use crate::tree::{IgnoreFiles, Tree};
 
@@ -41,13 +41,13 @@ pub struct Project<'a> {
 
 impl<'a> Project<'a> {
     pub(crate) fn dirs(&self, allow_outside: bool) -> ProjectDirs<'a> {
-        ProjectDirs::of(self.directory, allow_outside).without(self.branch.map(|branch| &branch.untracked))
+        ProjectDirs::of(self.directory, allow_outside).with_untracked(self.branch.map(|branch| &branch.untracked))
     }
 }
 
 /// Returns whether a missing path looks like a file name. Docker would create a directory there, and the application
 /// would fail with an obscure error.
-fn is_named_like_a_file(path: &str) -> bool {
+fn looks_like_file_name(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_extension = |extension: &str| {
         extension != "d" && extension.starts_with(char::is_alphabetic) && extension.chars().all(char::is_alphanumeric)
@@ -62,8 +62,8 @@ fn is_named_like_a_file(path: &str) -> bool {
 struct Scanner<'a> {
     choices: &'a Choices,
     dirs: ProjectDirs<'a>,
-    git: Option<IgnoreFiles>,
-    excluded: IgnoreFiles,
+    gitignore: Option<IgnoreFiles>,
+    jacoignore: IgnoreFiles,
     /// The directories that become volumes.
     volumes: BTreeSet<PathBuf>,
     /// Secret files, which must not be uploaded in plaintext as part of a directory.
@@ -79,7 +79,7 @@ struct Scanner<'a> {
 struct Upload {
     path: String,
     tree: Tree,
-    found: fn(BlobId) -> Found,
+    to_scanned_path: fn(BlobId) -> ScannedPath,
 }
 
 /// Scans all paths of a project. `local_mounts` is called only if a directory might be in use.
@@ -88,8 +88,8 @@ pub fn scan(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Local
     let dirs = project.dirs(choices.allow_outside);
     let mut scanner = Scanner {
         choices,
-        git: dirs.is_in_git.then(|| IgnoreFiles::new(".gitignore", &dirs.root)),
-        excluded: IgnoreFiles::new(".jacoignore", &dirs.root),
+        gitignore: dirs.is_in_git.then(|| IgnoreFiles::new(".gitignore", &dirs.root)),
+        jacoignore: IgnoreFiles::new(".jacoignore", &dirs.root),
         dirs,
         volumes: BTreeSet::new(),
         secret_files: withheld.cloned().unwrap_or_default(),
@@ -151,7 +151,7 @@ impl Scanner<'_> {
                 std::fs::File::open(&absolute)
                     .and_then(|file| file.take(MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut value))
                     .map_err(|error| invalid(path, error))?;
-                self.scan.plan.push(PlanEntry::without_files(path, Becomes::Secret(key.to_owned())));
+                self.scan.plan.push(PlanEntry::without_files(path, Representation::Secret(key.to_owned())));
                 if is_secret {
                     self.secret_files.insert(absolute);
                 }
@@ -165,29 +165,35 @@ impl Scanner<'_> {
     }
 
     fn list(&mut self, absolute: &Path) -> std::io::Result<Tree> {
-        if self.excluded.matches(absolute, absolute.is_dir()) {
+        if self.jacoignore.matches(absolute, absolute.is_dir()) {
             return Err(std::io::Error::other("the path is excluded by .jacoignore"));
         }
         Tree::list(absolute, &self.volumes, |path, is_directory| {
             path.ends_with(".git")
                 || self.secret_files.contains(path)
-                || self.excluded.matches(path, is_directory)
+                || self.jacoignore.matches(path, is_directory)
                 || self.dirs.excludes(path)
         })
     }
 
-    fn add_upload(&mut self, path: &str, tree: Tree, found: fn(BlobId) -> Found, becomes: Becomes) {
+    fn add_upload(
+        &mut self,
+        path: &str,
+        tree: Tree,
+        to_scanned_path: fn(BlobId) -> ScannedPath,
+        representation: Representation,
+    ) {
         let bytes = tree.files().map(|(_, size)| size).fold(0, u64::saturating_add);
-        self.scan.plan.push(PlanEntry { path: path.to_owned(), becomes, files: tree.files().count(), bytes });
-        self.uploads.push(Upload { path: path.to_owned(), tree, found });
+        self.scan.plan.push(PlanEntry { path: path.to_owned(), representation, files: tree.files().count(), bytes });
+        self.uploads.push(Upload { path: path.to_owned(), tree, to_scanned_path });
     }
 
     fn plan_files(&mut self, path: &str, mounts: &[&ProjectMount]) -> Result<(), ProjectError> {
         let mut names = mounts.iter().map(|mount| mount.target.as_str()).chain([path]);
-        if self.dirs.is_missing(path) && !names.any(is_named_like_a_file) {
+        if self.dirs.is_missing(path) && !names.any(looks_like_file_name) {
             let tree = Tree::empty(&self.dirs.base).map_err(|error| invalid(path, error))?;
             self.scan.missing.push(path.to_owned());
-            self.add_upload(path, tree, Found::Directory, Becomes::Files);
+            self.add_upload(path, tree, ScannedPath::Directory, Representation::Files);
             return Ok(());
         }
         let is_withheld = self.withheld.is_some_and(|files| files.contains(&self.dirs.locate(path)));
@@ -195,19 +201,19 @@ impl Scanner<'_> {
             if is_withheld { self.dirs.locate_for_preview(path)? } else { self.dirs.locate_allowed(path)? };
         let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
         match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {
-            (true, _) => self.add_upload(path, tree, Found::Directory, Becomes::Files),
-            (false, true) => self.add_upload(path, tree, Found::File, Becomes::File),
-            (false, false) => self.add_upload(path, tree, Found::File, Becomes::FilePerReplica),
+            (true, _) => self.add_upload(path, tree, ScannedPath::Directory, Representation::Files),
+            (false, true) => self.add_upload(path, tree, ScannedPath::File, Representation::File),
+            (false, false) => self.add_upload(path, tree, ScannedPath::File, Representation::FilePerReplica),
         }
         Ok(())
     }
 
     fn largest(&self, files: impl Iterator<Item = (PathBuf, u64)>) -> String {
         let by_size: BTreeSet<_> = files.map(|(file, size)| (size, file)).collect();
-        let described = |(size, file): &(u64, PathBuf)| {
+        let describe = |(size, file): &(u64, PathBuf)| {
             format!("{} {}", file.strip_prefix(&self.dirs.base).unwrap_or(file).display(), size_text(*size))
         };
-        by_size.iter().rev().take(MAX_LISTED_FILES).map(described).collect::<Vec<_>>().join(", ")
+        by_size.iter().rev().take(MAX_LISTED_FILES).map(describe).collect::<Vec<_>>().join(", ")
     }
 
     fn pack_uploads(&mut self) -> Result<(), ProjectError> {
@@ -217,9 +223,9 @@ impl Scanner<'_> {
             return Err(ProjectError::FilesTooLarge { bytes: total, limit_bytes: self.limit(), largest });
         }
         let boundary = if self.choices.allow_outside { None } else { Some(self.dirs.root.as_path()) };
-        for Upload { path, tree, found } in &self.uploads {
+        for Upload { path, tree, to_scanned_path } in &self.uploads {
             let blob = tree.pack(boundary).map_err(|error| invalid(path, error))?;
-            self.scan.paths.insert(path.clone(), found(blob.id.clone()));
+            self.scan.paths.insert(path.clone(), to_scanned_path(blob.id.clone()));
             self.scan.blobs.push(blob);
         }
         Ok(())

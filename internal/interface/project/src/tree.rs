@@ -55,7 +55,7 @@ impl IgnoreFiles {
 }
 
 /// Removes `.` and `..` components lexically, without accessing the file system.
-pub(crate) fn lexical(path: &Path) -> PathBuf {
+pub(crate) fn normalize_lexically(path: &Path) -> PathBuf {
     path.components().fold(PathBuf::new(), |absolute, part| {
         if part == Component::ParentDir {
             absolute.parent().unwrap_or(&absolute).to_owned()
@@ -74,8 +74,8 @@ pub(crate) struct Tree {
 
 impl Tree {
     /// Creates an empty directory with the permissions of the directory `template`.
-    pub(crate) fn empty(model: &Path) -> io::Result<Tree> {
-        Ok(Tree { root: model.to_owned(), entries: vec![(PathBuf::new(), model.metadata()?)] })
+    pub(crate) fn empty(template: &Path) -> io::Result<Tree> {
+        Ok(Tree { root: template.to_owned(), entries: vec![(PathBuf::new(), template.metadata()?)] })
     }
 
     /// Lists a file or directory. The content of the directories in `volumes` is skipped, because they are mounted as
@@ -154,7 +154,7 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
         kind if kind.is_file() => Ok(EntryKind::File),
         kind if kind.is_symlink() => {
             let target = path.read_link()?;
-            let resolved = path.canonicalize().unwrap_or_else(|_| lexical(&path.with_file_name(&target)));
+            let resolved = path.canonicalize().unwrap_or_else(|_| normalize_lexically(&path.with_file_name(&target)));
             if boundary.is_some_and(|boundary| !resolved.starts_with(boundary)) {
                 return reject("the symlink points outside the project; pass --allow-outside to upload it as a link");
             }
@@ -166,14 +166,14 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
 
 /// Packs live data and preserves its timestamps. Only secret files are excluded.
 pub(crate) fn pack_data(root: &Path, volumes: &BTreeSet<PathBuf>, secrets: &BTreeSet<PathBuf>) -> io::Result<Blob> {
-    let mut first_names = HashMap::new();
+    let mut hard_links = HashMap::new();
     blob(|packer| {
         walk(root, |path, metadata| {
             let absolute = root.join(path);
             if secrets.contains(&absolute) {
                 return Ok(false);
             }
-            Entry::read(root, path, metadata, &mut first_names)?
+            Entry::read(root, path, metadata, &mut hard_links)?
                 .map_or(Ok(()), |entry| add(packer, &absolute, &entry, metadata))?;
             let is_inner_volume = absolute != root && volumes.contains(&absolute);
             Ok(!is_inner_volume)

@@ -96,7 +96,7 @@ impl Verb {
 }
 
 impl Action {
-    pub(crate) fn at(path: &str, fields: &Query) -> Result<Action, UserError> {
+    pub(crate) fn parse(path: &str, fields: &Query) -> Result<Action, UserError> {
         let verb = match path.strip_prefix(PATH).ok_or_else(no_such_page)? {
             "scale" => Verb::Scale { replicas: number("the number of replicas", &fields.text("replicas"))? },
             "restart" => Verb::Restart,
@@ -161,7 +161,7 @@ impl Action {
             Verb::Scale { replicas } => format!(
                 "{target} will be scaled to {}. The next apply resets the replica count to the value in the \
                  project's files.",
-                crate::components::counted(replicas as usize, "replica")
+                crate::components::pluralize(replicas as usize, "replica")
             ),
             Verb::Restart => {
                 format!(
@@ -196,7 +196,7 @@ impl Action {
             Verb::Silence { hours } => {
                 format!(
                     "Alert notifications for {target} will be silenced for {}.",
-                    crate::components::counted(hours as usize, "hour")
+                    crate::components::pluralize(hours as usize, "hour")
                 )
             }
             Verb::EndSilence => format!("Alert notifications for {target} will be sent again."),
@@ -205,7 +205,7 @@ impl Action {
 
     /// Returns the equivalent `jaco` command.
     pub(crate) fn command(&self) -> String {
-        let target = shell_word(&self.target);
+        let target = shell_quote(&self.target);
         match self.verb {
             Verb::Scale { replicas } => format!("jaco scale {target}={replicas}"),
             Verb::Restart | Verb::Stop | Verb::Start => format!("jaco {} {target}", self.verb.names().0),
@@ -220,7 +220,7 @@ impl Action {
     }
 }
 
-fn shell_word(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     if word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
         return word.to_owned();
     }
@@ -250,7 +250,7 @@ mod tests {
         ] {
             let url = urls::link(&action.verb.path(), &action.fields());
             let (path, query) = url.split_once('?').unwrap();
-            assert_eq!(Action::at(path, &Query::parse(query.as_bytes())), Ok(action.clone()));
+            assert_eq!(Action::parse(path, &Query::parse(query.as_bytes())), Ok(action.clone()));
             assert_eq!(action.command(), format!("jaco {command}"));
         }
     }
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_target_that_is_unsafe_in_a_shell_command_is_rejected() {
         for query in ["", "target=--force", "target=a%0Areboot"] {
-            let error = Action::at("/actions/drain", &Query::parse(query.as_bytes())).unwrap_err();
+            let error = Action::parse("/actions/drain", &Query::parse(query.as_bytes())).unwrap_err();
             assert_eq!(error.code, ErrorCode::Usage, "{query}");
         }
     }

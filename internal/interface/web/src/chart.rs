@@ -25,24 +25,25 @@ fn top_of_axis(highest: f32) -> f32 {
     [1.0, 2.0, 4.0, 6.0].map(|factor| factor * power).into_iter().find(|top| *top >= min_top).unwrap_or(10.0 * power)
 }
 
-pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Quantity) -> Markup {
-    let highest = curve.peaks.iter().chain(&curve.means).copied().filter(|value| value.is_finite()).fold(0.0, f32::max);
+pub(crate) fn chart(history: &v1::UsageHistory, series: &v1::Curve, quantity: &Quantity) -> Markup {
+    let highest =
+        series.peaks.iter().chain(&series.means).copied().filter(|value| value.is_finite()).fold(0.0, f32::max);
     let top = top_of_axis(highest.max(quantity.min_axis_top));
     let format_value = |value: f32| if value.is_finite() { (quantity.format_value)(value) } else { "–".to_owned() };
     let time_ms = |point: usize| history.start_ms + point as u64 * history.step_ms;
-    let has_logs = matches!(curve.kind.as_str(), "service" | "route");
-    let peak_point = if has_logs { curve.peaks.iter().position(|peak| *peak >= highest) } else { None };
-    let changes = history.changes.iter().filter(|change| change.deployment == curve.deployment);
+    let has_logs = matches!(series.kind.as_str(), "service" | "route");
+    let peak_point = if has_logs { series.peaks.iter().position(|peak| *peak >= highest) } else { None };
+    let changes = history.changes.iter().filter(|change| change.deployment == series.deployment);
     html! {
         figure.chart.errors[quantity.name == "errors_per_second"] {
             figcaption {
                 strong { (quantity.title) }
                 span.faint {
-                    "mean " (format_value(curve.mean)) " · "
+                    "mean " (format_value(series.mean)) " · "
                     @if let Some(point) = peak_point {
-                        a href=(logs_at(curve, time_ms(point), history.step_ms)) title="Show the logs for this time" { "peak " (format_value(curve.peak)) }
+                        a href=(logs_at(series, time_ms(point), history.step_ms)) title="Show the logs for this time" { "peak " (format_value(series.peak)) }
                     } @else {
-                        "peak " (format_value(curve.peak))
+                        "peak " (format_value(series.peak))
                     }
                 }
             }
@@ -50,12 +51,12 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
             // Hidden from screen readers: the caption has the same information, and its link is keyboard accessible.
             svg viewBox={ "0 0 " (history.points) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
                 path.grid d=(format!("M0 0H{0}M0 {1}H{0}", history.points, HEIGHT / 2.0)) {}
-                path.peaks d=(outline(&curve.peaks, top, Shape::Area)) {}
-                path.means d=(outline(&curve.means, top, Shape::Line)) {}
-                @for (point, mean) in curve.means.iter().enumerate() {
+                path.peaks d=(svg_path(&series.peaks, top, Shape::Area)) {}
+                path.means d=(svg_path(&series.means, top, Shape::Line)) {}
+                @for (point, mean) in series.means.iter().enumerate() {
                     @let column = html! { rect x=(point) width="1" height=(HEIGHT) { title { (short_time(time_ms(point))) " · " (format_value(*mean)) } } };
                     @if has_logs {
-                        a href=(logs_at(curve, time_ms(point), history.step_ms)) tabindex="-1" { (column) }
+                        a href=(logs_at(series, time_ms(point), history.step_ms)) tabindex="-1" { (column) }
                     } @else {
                         (column)
                     }
@@ -76,16 +77,16 @@ fn short_time(time_ms: u64) -> String {
 }
 
 /// Returns the logs URL for the whole minutes that a data point overlaps.
-fn logs_at(curve: &v1::Curve, time_ms: u64, step_ms: u64) -> String {
-    let service = match curve.name.split_once('/') {
-        Some((_, service)) if curve.kind == "service" => service,
+fn logs_at(series: &v1::Curve, time_ms: u64, step_ms: u64) -> String {
+    let service = match series.name.split_once('/') {
+        Some((_, service)) if series.kind == "service" => service,
         Some(_) | None => "",
     };
     let since = exact_time(time_ms - time_ms % MINUTE_MS);
     let until = exact_time((time_ms + step_ms).next_multiple_of(MINUTE_MS));
     link(
         "/logs",
-        &[("deployment", curve.deployment.as_str()), ("service", service), ("since", &since), ("until", &until)],
+        &[("deployment", series.deployment.as_str()), ("service", service), ("since", &since), ("until", &until)],
     )
 }
 
@@ -96,10 +97,10 @@ enum Shape {
 }
 
 /// Builds an SVG path, with gaps where there is no data.
-fn outline(values: &[f32], top: f32, shape: Shape) -> String {
+fn svg_path(values: &[f32], top: f32, shape: Shape) -> String {
     let mut path = String::new();
     let mut start = 0;
-    for run in values.chunk_by(|one, next| one.is_finite() == next.is_finite()) {
+    for run in values.chunk_by(|previous, next| previous.is_finite() == next.is_finite()) {
         let end = start + run.len();
         let y = |value: f32| HEIGHT - value / top * HEIGHT;
         if let Some(first) = run.first().filter(|first| first.is_finite()) {
@@ -124,8 +125,8 @@ mod tests {
     #[test]
     fn missing_data_is_drawn_as_a_gap_and_not_as_zero() {
         let values = [1.0, f32::NAN, 2.0, 0.0];
-        assert_eq!(outline(&values, 2.0, Shape::Line), "M0 50.0L0.5 50.0H1M2 0.0L2.5 0.0L3.5 100.0H4");
-        assert_eq!(outline(&values[..2], 2.0, Shape::Area), "M0 50.0L0.5 50.0H1V100H0Z");
+        assert_eq!(svg_path(&values, 2.0, Shape::Line), "M0 50.0L0.5 50.0H1M2 0.0L2.5 0.0L3.5 100.0H4");
+        assert_eq!(svg_path(&values[..2], 2.0, Shape::Area), "M0 50.0L0.5 50.0H1V100H0Z");
     }
 
     #[test]
@@ -135,14 +136,14 @@ mod tests {
 
     #[test]
     fn a_point_links_to_the_logs_of_its_minute() {
-        let curve = v1::Curve {
+        let series = v1::Curve {
             kind: "service".into(),
             name: "shop/web".into(),
             deployment: "shop".into(),
             ..Default::default()
         };
         assert_eq!(
-            logs_at(&curve, 1_700_000_000_000, 10_000),
+            logs_at(&series, 1_700_000_000_000, 10_000),
             "/logs?deployment=shop&service=web&since=2023-11-14+22%3A13%3A00&until=2023-11-14+22%3A14%3A00"
         );
     }

@@ -28,12 +28,12 @@ impl Tone {
     }
 }
 
-pub(crate) fn state(tone: Tone, word: &str) -> Markup {
-    html! { span class={ "state " (tone.class()) } { (word.replace('_', " ")) } }
+pub(crate) fn state(tone: Tone, label: &str) -> Markup {
+    html! { span class={ "state " (tone.class()) } { (label.replace('_', " ")) } }
 }
 
 /// Renders an API message, with text in backticks formatted as code.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn formatted_message(text: &str) -> Markup {
     html! {
         @for (number, piece) in text.split('`').enumerate() {
             @if number % 2 == 1 { code { (piece) } } @else { (piece) }
@@ -47,29 +47,29 @@ pub(crate) fn exact_time(time_ms: u64) -> String {
 }
 
 /// Renders a relative time such as `4m ago` or `in 3d`, with the exact time as a tooltip.
-pub(crate) fn when(time_ms: impl Into<Option<u64>>, now_ms: u64) -> Markup {
-    let Some(time_ms) = time_ms.into() else { return nothing() };
-    let distance = age(Duration::from_millis(time_ms.abs_diff(now_ms)));
+pub(crate) fn relative_time(time_ms: impl Into<Option<u64>>, now_ms: u64) -> Markup {
+    let Some(time_ms) = time_ms.into() else { return empty_value() };
+    let interval = age(Duration::from_millis(time_ms.abs_diff(now_ms)));
     // Another node's clock may be slightly ahead.
-    let text = if time_ms > now_ms + 2000 { format!("in {distance}") } else { format!("{distance} ago") };
+    let text = if time_ms > now_ms + 2000 { format!("in {interval}") } else { format!("{interval} ago") };
     html! { time datetime=(timestamp_seconds(time_ms)) title={ (exact_time(time_ms)) " UTC" } { (text) } }
 }
 
-pub(crate) fn nothing() -> Markup {
+pub(crate) fn empty_value() -> Markup {
     html! { span.faint { "–" } }
 }
 
 pub(crate) fn text(text: impl std::fmt::Display) -> Markup {
     let text = text.to_string();
     if text.is_empty() {
-        nothing()
+        empty_value()
     } else {
         html! { (text) }
     }
 }
 
 /// Formats a count with its noun, such as `1 node` or `3 nodes`.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn section(title: &str, content: &Markup) -> Markup {
 
 /// Renders an empty state, with the command that creates the first item.
 pub(crate) fn empty_state(sentence: &str, command: &str) -> Markup {
-    html! { div.empty { p { (prose(sentence)) } @if !command.is_empty() { pre.command { (command) } } } }
+    html! { div.empty { p { (formatted_message(sentence)) } @if !command.is_empty() { pre.command { (command) } } } }
 }
 
 /// Renders the number of items omitted from a long list, and the command that lists them all.
@@ -127,7 +127,7 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)
         Some((event, time_ms)) => (event, format!("{} UTC", exact_time(time_ms))),
         None => (key.as_str(), value.clone()),
     };
-    html! { @for (key, value) in pairs.into_iter().map(readable) { span.pair { span.faint { (key.replace('_', " ")) } " " (prose(&value)) } " " } }
+    html! { @for (key, value) in pairs.into_iter().map(readable) { span.pair { span.faint { (key.replace('_', " ")) } " " (formatted_message(&value)) } " " } }
 }
 
 /// Renders the last output of a failed container and of its health check.
@@ -145,8 +145,8 @@ pub(crate) fn outputs(details: &BTreeMap<String, String>) -> Markup {
 pub(crate) fn printable(output: &str) -> String {
     let mut pieces = output.split("\x1b[");
     let first = pieces.next().unwrap_or_default().chars();
-    let behind_sequences = pieces.flat_map(|piece| piece.chars().skip_while(|c| (' '..='?').contains(c)).skip(1));
-    first.chain(behind_sequences).filter(|c| !c.is_control() || matches!(c, '\n' | '\t')).collect()
+    let remaining_text = pieces.flat_map(|piece| piece.chars().skip_while(|c| (' '..='?').contains(c)).skip(1));
+    first.chain(remaining_text).filter(|c| !c.is_control() || matches!(c, '\n' | '\t')).collect()
 }
 
 #[cfg(test)]
@@ -166,6 +166,6 @@ mod tests {
 
     #[test]
     fn backticks_become_code_and_html_is_escaped() {
-        assert_eq!(prose("<b> run `a <c>`").into_string(), "&lt;b&gt; run <code>a &lt;c&gt;</code>");
+        assert_eq!(formatted_message("<b> run `a <c>`").into_string(), "&lt;b&gt; run <code>a &lt;c&gt;</code>");
     }
 }

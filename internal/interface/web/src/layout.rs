@@ -3,7 +3,7 @@
 use jaco_types::{ErrorCode, UserError};
 use maud::{DOCTYPE, Markup, html};
 
-use crate::components::prose;
+use crate::components::formatted_message;
 use crate::request_context::UserContext;
 use crate::responses::{ICON, SCRIPT, STYLE};
 
@@ -80,7 +80,7 @@ pub(crate) fn error_content(error: &UserError) -> Markup {
     html! {
         h1 { (title_of(error)) }
         section.card.padded {
-            p { (prose(&error.message)) }
+            p { (formatted_message(&error.message)) }
             @if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) {
                 p { "Run " code { "jaco ui" } " again with a valid token. If you use the dashboard's domain, run " code { "jaco ui --link" } "." }
             }

@@ -63,10 +63,10 @@ pub async fn handle(request: Request<Body>, services: InProcessServices) -> Resp
         Ok(context) => context,
         Err(error) => return error_response(request.uri().path(), &error),
     };
-    context.user.has_session = request.extensions().get::<login::HasLogin>().is_some();
+    context.user.has_session = request.extensions().get::<login::HasSession>().is_some();
     let user = context.user.clone();
     let response = match *request.method() {
-        Method::GET => show(context, &path, &request).await,
+        Method::GET => render_page(context, &path, &request).await,
         Method::POST => run_action(&context, &path, request.into_body()).await,
         _ => Err(UserError::new(ErrorCode::Usage, "the dashboard supports only GET and POST requests")
             .with(responses::ALLOWED_METHODS, "GET, POST")),
@@ -85,12 +85,12 @@ pub fn error_response(path: &str, error: &UserError) -> Response<Body> {
     responses::error_response(error, responses::HTML, layout::error_page(None, error).0)
 }
 
-fn show(
+fn render_page(
     context: RequestContext,
     path: &str,
     request: &Request<Body>,
 ) -> impl Future<Output = Result<Response<Body>, UserError>> + use<> {
-    let page = Page::at(path, &Query::parse(request.uri().query().unwrap_or_default().as_bytes()));
+    let page = Page::parse(path, &Query::parse(request.uri().query().unwrap_or_default().as_bytes()));
     let wants_events = request.headers().get(header::ACCEPT).is_some_and(|accepted| accepted == responses::EVENTS);
     async move {
         let page = page?;
@@ -104,7 +104,7 @@ fn show(
 
 async fn run_action(context: &RequestContext, path: &str, body: Body) -> Result<Response<Body>, UserError> {
     let fields = Query::parse(&read_form(body).await?);
-    let action = Action::at(path, &fields)?;
+    let action = Action::parse(path, &fields)?;
     let id = form::read_id(&fields.text(form::ID_FIELD));
     let remarks = Box::pin(action.perform(&context.client, id)).await?;
     if remarks.is_empty() {

@@ -35,18 +35,18 @@ const ALIVE: &str = "event: alive\ndata:\n\n";
 const END: &str = "event: end\ndata:\n\n";
 
 pub(crate) fn events(context: RequestContext, page: Page) -> BoxStream<'static, String> {
-    let live = Live {
+    let live = LiveStream {
         client: context.client,
         page,
         watch: None,
         status: None,
         next_step: NextStep::Retry,
         lacked_quorum: false,
-        content: None,
+        page_content: None,
         sent_hash: None,
-        due: Instant::now(),
+        next_refresh: Instant::now(),
     };
-    let next = |live: Option<Live>| async move {
+    let next = |live: Option<LiveStream>| async move {
         let mut live = live?;
         match Box::pin(live.next()).await {
             Ok(event) => Some((event, Some(live))),
@@ -66,7 +66,7 @@ fn event(name: &str, data: &Markup) -> String {
     format!("event: {name}\ndata: {}\n\n", data.0.replace('\r', "").replace('\n', "\ndata: "))
 }
 
-struct Live {
+struct LiveStream {
     client: Client,
     page: Page,
     watch: Option<Events<v1::StatusResponse>>,
@@ -77,12 +77,12 @@ struct Live {
     /// notice.
     lacked_quorum: bool,
     /// The cached content of a page that is too expensive to load on every refresh, and its expiry time.
-    content: Option<(Markup, Instant)>,
+    page_content: Option<(Markup, Instant)>,
     sent_hash: Option<u64>,
-    due: Instant,
+    next_refresh: Instant,
 }
 
-impl Live {
+impl LiveStream {
     /// Returns the next event, or an empty string after a refresh that changed nothing.
     ///
     /// Fails only if the session has ended.
@@ -90,20 +90,20 @@ impl Live {
         if let Some(lines) = self.wait().await {
             return Ok(event("lines", &lines));
         }
-        let shown = match Box::pin(self.render()).await {
-            Ok(shown) => shown,
+        let markup = match Box::pin(self.render()).await {
+            Ok(markup) => markup,
             Err(error) if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) => return Err(error),
             Err(error) => {
                 self.next_step = NextStep::Retry;
                 Some(layout::error_content(&error))
             }
         };
-        self.due = Instant::now() + REFRESH_INTERVAL;
-        let Some(shown) = shown else { return Ok(String::new()) };
+        self.next_refresh = Instant::now() + REFRESH_INTERVAL;
+        let Some(markup) = markup else { return Ok(String::new()) };
         let mut hasher = DefaultHasher::new();
-        shown.0.hash(&mut hasher);
+        markup.0.hash(&mut hasher);
         let is_new = self.sent_hash.replace(hasher.finish()) != self.sent_hash;
-        Ok(if is_new { event("page", &shown) } else { String::new() })
+        Ok(if is_new { event("page", &markup) } else { String::new() })
     }
 
     /// Waits for the next refresh, a status change, or new log lines. Returns the log lines, if any.
@@ -111,14 +111,14 @@ impl Live {
         if self.sent_hash.is_some() {
             sleep(MIN_EVENT_INTERVAL).await;
         }
-        if let NextStep::Lines(following) = &mut self.next_step {
-            match following.next_lines(self.due).await {
+        if let NextStep::Lines(log_stream) = &mut self.next_step {
+            match log_stream.next_lines(self.next_refresh).await {
                 Ok(lines) => return lines,
                 // The next refresh repeats the search, and shows the error if it persists.
                 Err(_) => (self.next_step, self.sent_hash) = (NextStep::Retry, None),
             }
         } else if let Some(watch) = &mut self.watch {
-            match timeout_at(self.due, newest(watch)).await {
+            match timeout_at(self.next_refresh, latest_status(watch)).await {
                 Ok(Some(status)) => {
                     self.status = Some(status);
                     return None;
@@ -128,7 +128,7 @@ impl Live {
                 Err(_) => {}
             }
         }
-        sleep_until(self.due).await;
+        sleep_until(self.next_refresh).await;
         None
     }
 
@@ -142,13 +142,13 @@ impl Live {
             if !matches!(self.next_step, NextStep::Retry) && lacks_quorum == self.lacked_quorum {
                 return Ok(None);
             }
-            let (next_step, content) = search.follow(&context).await?;
+            let (next_step, page_content) = search.follow(&context).await?;
             (self.next_step, self.lacked_quorum) = (next_step, lacks_quorum);
             // Always resend the page, because the browser may have appended lines since the last `page` event.
             if matches!(self.next_step, NextStep::Lines(_)) {
                 self.sent_hash = None;
             }
-            return Ok(Some(layout::with_notice(&context.user, &content)));
+            return Ok(Some(layout::with_notice(&context.user, &page_content)));
         }
         if self.watch.is_none()
             && let Some(request) = self.page.watched()
@@ -158,18 +158,21 @@ impl Live {
                 self.status = watch.next().await.ok().flatten();
             }
         }
-        let (content, until) = match self.content.take().filter(|(_, until)| Instant::now() < *until) {
-            Some(cached) => cached,
-            None => (self.page.content(&context, self.status.as_ref()).await?, Instant::now() + self.page.cache_ttl()),
-        };
-        let shown = layout::with_notice(&context.user, &content);
-        self.content = Some((content, until));
-        Ok(Some(shown))
+        let (page_content, expires_at) =
+            match self.page_content.take().filter(|(_, expires_at)| Instant::now() < *expires_at) {
+                Some(cached) => cached,
+                None => {
+                    (self.page.content(&context, self.status.as_ref()).await?, Instant::now() + self.page.cache_ttl())
+                }
+            };
+        let markup = layout::with_notice(&context.user, &page_content);
+        self.page_content = Some((page_content, expires_at));
+        Ok(Some(markup))
     }
 }
 
 /// Waits for a status update, and skips to the latest one that has arrived. Returns `None` when the watch ends.
-async fn newest(watch: &mut Events<v1::StatusResponse>) -> Option<v1::StatusResponse> {
+async fn latest_status(watch: &mut Events<v1::StatusResponse>) -> Option<v1::StatusResponse> {
     let mut status = watch.next().await.ok()??;
     while let Some(later) = watch.next().now_or_never() {
         status = later.ok()??;

@@ -5,14 +5,14 @@ use jaco_client::Body;
 use jaco_types::UserError;
 use maud::{Markup, html};
 
-use crate::components::prose;
+use crate::components::formatted_message;
 use crate::layout::with_head;
 use crate::responses::{self, ICON};
 use crate::urls::Query;
 
 /// Marks a request from a browser that has a session and can log out.
 #[derive(Debug, Clone, Copy)]
-pub struct HasLogin;
+pub struct HasSession;
 
 /// Renders the login form. `requested` is the page that the browser requested.
 pub fn page(status: StatusCode, requested: Option<&Uri>) -> Response<Body> {
@@ -27,12 +27,12 @@ pub fn page(status: StatusCode, requested: Option<&Uri>) -> Response<Body> {
 
 /// Renders the login form with the reason that the user must log in again.
 pub fn error_page(error: &UserError) -> Response<Body> {
-    let notice = html! { p.notice.bad role="alert" { (prose(&error.message)) } };
+    let notice = html! { p.notice.bad role="alert" { (formatted_message(&error.message)) } };
     responses::page(responses::status_of(error), document(&notice, &html! {}))
 }
 
 /// Returns the login code from the form, exactly as typed.
-pub fn code_in(form: &[u8]) -> String {
+pub fn parse_code(form: &[u8]) -> String {
     Query::parse(form).text("code")
 }
 

@@ -48,7 +48,7 @@ pub(crate) enum Page {
 }
 
 impl Page {
-    pub(crate) fn at(path: &str, query: &Query) -> Result<Page, UserError> {
+    pub(crate) fn parse(path: &str, query: &Query) -> Result<Page, UserError> {
         Ok(match Vec::from_iter(path.split('/').filter(|part| !part.is_empty())).as_slice() {
             [] => Page::Overview,
             ["deployments", name] => Page::Deployment((*name).to_owned()),
@@ -64,7 +64,7 @@ impl Page {
             ["backups"] => Page::Backups,
             ["alerts"] => Page::Alerts,
             ["audit"] => Page::Audit(query.text("type")),
-            ["actions", _] => Page::Confirmation(Action::at(path, query)?),
+            ["actions", _] => Page::Confirmation(Action::parse(path, query)?),
             _ => return Err(no_such_page()),
         })
     }
@@ -133,7 +133,7 @@ impl Page {
             Page::Deployment(name) => deployment::load(context, name, status).await,
             Page::Revision { deployment, number } => revisions::load(context, deployment, *number).await,
             Page::Logs(search) => search.load(context).await,
-            Page::Charts(choice) => charts::load(context, choice).await,
+            Page::Charts(selection) => charts::load(context, selection).await,
             Page::Nodes => Ok(nodes::render(user, status)),
             Page::Routes => routes::load(context, status).await,
             Page::Sandboxes => sandboxes::load(context).await,

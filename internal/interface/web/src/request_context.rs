@@ -40,12 +40,12 @@ impl RequestContext {
     pub(crate) async fn load(client: Client) -> Result<RequestContext, UserError> {
         let staleness = Staleness::default();
         let client = client.with_staleness(staleness.clone());
-        let own = client.own_token(v1::GetOwnTokenRequest {}, deadline()).await?;
+        let token = client.own_token(v1::GetOwnTokenRequest {}, deadline()).await?;
         let cluster = client.cluster_status(v1::ClusterStatusRequest {}, deadline()).await?;
         let user = UserContext {
-            role: Role::try_from(own.role()).unwrap_or(Role::Viewer),
-            is_scoped: !own.deployments.is_empty(),
-            identity: own.identity,
+            role: Role::try_from(token.role()).unwrap_or(Role::Viewer),
+            is_scoped: !token.deployments.is_empty(),
+            identity: token.identity,
             has_session: false,
             cluster,
             no_quorum_for: staleness.get(),

@@ -28,8 +28,8 @@ pub(crate) fn no_such_page() -> UserError {
 
 /// Builds a URL from a path and the fields that are not empty.
 pub(crate) fn link<Value: AsRef<str>>(path: &str, fields: &[(&str, Value)]) -> String {
-    let given = fields.iter().filter(|(_, value)| !value.as_ref().is_empty());
-    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
+    let non_empty = fields.iter().filter(|(_, value)| !value.as_ref().is_empty());
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(non_empty).finish();
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 

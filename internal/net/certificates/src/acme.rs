@@ -54,7 +54,7 @@ impl<'a> AccountSession<'a> {
         let contact = deployment_contact(job, &view).filter(is_within_limit).unwrap_or(&settings.email);
         let account_name = name_for(contact);
         if view.get::<AcmeAccount>(&account_name).is_none() {
-            let _only_one = job.creating_account.lock().await;
+            let _guard = job.account_creation_lock.lock().await;
             if job.issuer.store.view().get::<AcmeAccount>(&account_name).is_none() {
                 create_account(job, settings, https, &Registration { directory, contact, name: &account_name }).await?;
             }

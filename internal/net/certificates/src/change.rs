@@ -18,7 +18,7 @@ use crate::settings;
 /// Maximum number of custom certificates. Every routing table update scans all of them.
 const MAX_CUSTOM_CERTIFICATES: usize = 256;
 /// Maximum number of domains that the internal CA covers.
-const MAX_ZONES: usize = 64;
+const MAX_CA_DOMAINS: usize = 64;
 
 /// An operator command.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Change {
     pub async fn commit(
         &self,
         store: &dyn Store,
-        sealing: &Encryption,
+        encryption: &Encryption,
         actor: &str,
         request: Option<RequestId>,
         now_ms: u64,
@@ -58,7 +58,7 @@ impl Change {
                 return Err(ChangeError::UpgradePending);
             }
             let mut transaction = Transaction::new(actor);
-            let keyring = sealing.keyring_for(&mut transaction, view)?;
+            let keyring = encryption.keyring_for(&mut transaction, view)?;
             match self {
                 Change::Add(certificate) => add(&mut transaction, view, &keyring, certificate, now_ms),
                 Change::Remove(name) => remove(&mut transaction, view, name),
@@ -155,8 +155,8 @@ fn create_internal_ca(
     replace: bool,
     now_ms: u64,
 ) -> Result<(), ChangeError> {
-    if !(1..=MAX_ZONES).contains(&domains.len()) || domains.iter().any(|domain| domain.wildcard_base().is_some()) {
-        return Err(ChangeError::BadZones { limit: MAX_ZONES });
+    if !(1..=MAX_CA_DOMAINS).contains(&domains.len()) || domains.iter().any(|domain| domain.wildcard_base().is_some()) {
+        return Err(ChangeError::BadCaDomains { limit: MAX_CA_DOMAINS });
     }
     if !replace && let Some(existing) = view.get::<InternalAuthority>(CLUSTER_KEY) {
         let is_same =

@@ -60,14 +60,14 @@ pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardS
     if site.domain != before.domain {
         check_no_route(transaction, view, &site)?;
         // Browsers would send their cookies to whatever serves the old domain next.
-        end_logins(transaction, view, view.list());
+        delete_logins(transaction, view, view.list());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY)).put(site);
     Ok(())
 }
 
 /// Deletes these browser sessions and login links.
-pub fn end_logins<'a>(
+pub fn delete_logins<'a>(
     transaction: &mut Transaction,
     view: &View,
     logins: impl IntoIterator<Item = &'a DashboardLogin>,

@@ -72,7 +72,7 @@ pub(crate) enum ChangeError {
     #[error("the CA does not allow an order for {domain} until {}; the order is then retried automatically", format_time(*.until_ms))]
     DelayedByCa { domain: Domain, until_ms: u64 },
     #[error("--domains requires 1 to {limit} domains without `*.`; each domain includes all its subdomains")]
-    BadZones { limit: usize },
+    BadCaDomains { limit: usize },
     #[error(
         "an internal CA already exists for {zones}; --replace creates a new root certificate, which must be \
          installed on every client"
@@ -187,7 +187,7 @@ impl From<ChangeError> for UserError {
             | ChangeError::Expired { .. }
             | ChangeError::NotValidYet { .. }
             | ChangeError::LosesCoverage { .. }
-            | ChangeError::BadZones { .. } => UserError::new(ErrorCode::ValidationFailed, text),
+            | ChangeError::BadCaDomains { .. } => UserError::new(ErrorCode::ValidationFailed, text),
             ChangeError::TooManyCertificates { .. } => UserError::new(ErrorCode::RequestTooLarge, text),
             ChangeError::NameMismatch { name: domain, .. }
             | ChangeError::NotCustom(domain)

@@ -4,7 +4,7 @@
 use jaco_types::{CertificateFailure, FailureClass, ManagedCertificate};
 
 use crate::acme::failure::Failure;
-use crate::job::Goal;
+use crate::job::JobParams;
 use crate::plan::{self, HOUR_MS, MINUTE_MS};
 
 #[cfg(test)]
@@ -21,7 +21,7 @@ const MAX_AUDITED_FAILURES: u32 = 3;
 /// An attempt that produced no certificate. Its methods expect the record as it was before the failure.
 pub(crate) struct FailedAttempt<'a> {
     pub(crate) failure: &'a Failure,
-    pub(crate) goal: &'a Goal,
+    pub(crate) params: &'a JobParams,
     pub(crate) on_staging: bool,
     pub(crate) at_ms: u64,
 }
@@ -51,8 +51,8 @@ impl FailedAttempt<'_> {
             at_ms: self.at_ms,
             backoff_until_ms: self.at_ms + self.delay_ms(record, count),
             retry_not_before_ms: self.retry_not_before_ms(),
-            source: self.goal.source.clone(),
-            settings_version: self.goal.settings_version,
+            source: self.params.source.clone(),
+            settings_version: self.params.settings_version,
         });
     }
 
@@ -62,7 +62,7 @@ impl FailedAttempt<'_> {
 
     /// Returns the number of consecutive failures with this CA, including this one.
     fn count(&self, record: &ManagedCertificate) -> u32 {
-        let last = record.failure.as_ref().filter(|last| last.source == self.goal.source);
+        let last = record.failure.as_ref().filter(|last| last.source == self.params.source);
         let before = last.map_or(0, |last| last.count);
         if self.has_contacted_ca() { before + 1 } else { before }
     }
@@ -81,10 +81,10 @@ impl FailedAttempt<'_> {
 
     /// Returns when the delay that the CA requested ends, or 0 if it requested none.
     fn retry_not_before_ms(&self) -> u64 {
-        let Some(wait) = self.failure.retry_after else { return 0 };
+        let Some(retry_delay) = self.failure.retry_after else { return 0 };
         // Unless it is a rate limit, the delay must not outlast a short-lived certificate.
         let max_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
-        self.at_ms + max_ms.min(wait.as_millis() as u64)
+        self.at_ms + max_ms.min(retry_delay.as_millis() as u64)
     }
 }
 

@@ -23,10 +23,10 @@ pub trait IssuerNetwork: Send + Sync {
 
 /// Returns the other nodes that must serve a challenge before validation is requested. An unresponsive node would only
 /// delay every order.
-pub fn nodes_to_confirm(view: &View, own: NodeId) -> Vec<&Node> {
+pub fn nodes_to_confirm(view: &View, local_node: NodeId) -> Vec<&Node> {
     let is_responsive =
         |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_unresponsive());
-    view.list::<Node>().filter(|node| node.id != own && is_responsive(node)).collect()
+    view.list::<Node>().filter(|node| node.id != local_node && is_responsive(node)).collect()
 }
 
 /// The dependencies that the leader needs to obtain certificates.
@@ -34,7 +34,7 @@ pub struct Issuer {
     /// The cluster state.
     pub store: Arc<dyn Store>,
     /// This node's key for encrypted values.
-    pub sealing: Encryption,
+    pub encryption: Encryption,
     /// Decides when certificates are due.
     pub clock: Arc<dyn Clock>,
     /// Access to the other nodes and to DNS.

@@ -17,7 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
-use crate::job::{Goal, Job};
+use crate::job::{Job, JobParams};
 use crate::plan::{self, DAY_MS, Provisioning};
 use crate::status::statuses;
 use crate::work::Work;
@@ -42,8 +42,8 @@ impl Issuer {
             issuer: Arc::new(self),
             tasks: JoinSet::new(),
             jobs: BTreeMap::new(),
-            creating_account: Arc::default(),
-            warn_at: Duration::ZERO,
+            account_creation_lock: Arc::default(),
+            next_warning_at: Duration::ZERO,
         };
         supervisor.spawn_woken_loop(LoopSpec::new(ISSUER, tick), body, move |wake| {
             wake_on_changes(Arc::clone(&store), wake, Component::Issuer)
@@ -65,7 +65,7 @@ impl Issuer {
         if is_secret_due && !domains.is_empty() {
             let secret = SessionTickets::new_secret().map_err(KeyError::Random)?;
             let encrypted = self
-                .sealing
+                .encryption
                 .keyring_for(&mut transaction, view)?
                 .encrypt_text::<TicketSecrets>(CLUSTER_KEY, &secret)
                 .map_err(KeyError::Encryption)?;
@@ -96,7 +96,7 @@ fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused
 
 /// The current or most recent job of a domain. A new leader starts without this state.
 struct JobState {
-    goal: Goal,
+    params: JobParams,
     work: Work,
     /// `None` once the job has finished.
     task: Option<AbortHandle>,
@@ -108,8 +108,8 @@ struct IssuerLoop {
     issuer: Arc<Issuer>,
     tasks: JoinSet<Result<Duration, JobError>>,
     jobs: BTreeMap<Domain, JobState>,
-    creating_account: Arc<tokio::sync::Mutex<()>>,
-    warn_at: Duration,
+    account_creation_lock: Arc<tokio::sync::Mutex<()>>,
+    next_warning_at: Duration,
 }
 
 impl LoopBody for IssuerLoop {
@@ -125,9 +125,9 @@ impl LoopBody for IssuerLoop {
             self.stop_jobs_except(&BTreeMap::new());
             return Ok(());
         };
-        let goals = goals(&view, term, self.issuer.clock.now_ms());
-        self.stop_jobs_except(&goals);
-        self.start_jobs(&view, goals);
+        let desired_jobs = desired_jobs(&view, term, self.issuer.clock.now_ms());
+        self.stop_jobs_except(&desired_jobs);
+        self.start_jobs(&view, desired_jobs);
         self.warn_of_expiry(&view);
         if !self.tasks.is_empty() {
             context.run_again_at(tokio::time::Instant::now() + JOB_POLL_INTERVAL);
@@ -141,20 +141,20 @@ impl LoopBody for IssuerLoop {
     }
 }
 
-fn goals(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, Goal> {
-    let goal = |(domain, tls)| match plan::provisioning(view, domain, tls, now_ms) {
+fn desired_jobs(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, JobParams> {
+    let params = |(domain, tls)| match plan::provisioning(view, domain, tls, now_ms) {
         Provisioning::Managed(source) => {
-            Some((domain, Goal { source, term, settings_version: plan::settings_version(view) }))
+            Some((domain, JobParams { source, term, settings_version: plan::settings_version(view) }))
         }
         Provisioning::Custom(_) | Provisioning::Blocked { .. } => None,
     };
-    view.certificate_domains().into_iter().filter_map(goal).collect()
+    view.certificate_domains().into_iter().filter_map(params).collect()
 }
 
 impl IssuerLoop {
     fn collect_finished_jobs(&mut self) {
-        while let Some(ended) = self.tasks.try_join_next_with_id() {
-            let (id, result) = ended.unwrap_or_else(|error| (error.id(), Err(JobError::Aborted(error))));
+        while let Some(finished) = self.tasks.try_join_next_with_id() {
+            let (id, result) = finished.unwrap_or_else(|error| (error.id(), Err(JobError::Aborted(error))));
             let result = result.map_err(UserError::from);
             let mut jobs = self.jobs.iter_mut();
             let Some((domain, job)) = jobs.find(|(_, job)| job.task.as_ref().is_some_and(|task| task.id() == id))
@@ -169,18 +169,18 @@ impl IssuerLoop {
         }
     }
 
-    fn stop_jobs_except(&mut self, goals: &BTreeMap<&Domain, Goal>) {
-        let outdated = self.jobs.extract_if(.., |domain, job| goals.get(domain) != Some(&job.goal));
+    fn stop_jobs_except(&mut self, desired_jobs: &BTreeMap<&Domain, JobParams>) {
+        let outdated = self.jobs.extract_if(.., |domain, job| desired_jobs.get(domain) != Some(&job.params));
         outdated.filter_map(|(_, job)| job.task).for_each(|task| task.abort());
     }
 
-    fn start_jobs(&mut self, view: &View, goals: BTreeMap<&Domain, Goal>) {
-        let mut due: Vec<_> = goals
+    fn start_jobs(&mut self, view: &View, desired_jobs: BTreeMap<&Domain, JobParams>) {
+        let mut due: Vec<_> = desired_jobs
             .into_iter()
-            .filter_map(|(domain, goal)| Some((self.due_work(view, domain, &goal)?, domain, goal)))
+            .filter_map(|(domain, params)| Some((self.due_work(view, domain, &params)?, domain, params)))
             .collect();
         due.sort_by_key(|(work, domain, _)| (*work, self.jobs.get(domain).map(|job| job.not_before)));
-        for (work, domain, goal) in due {
+        for (work, domain, params) in due {
             let limit = if work == Work::Renew { MAX_JOBS } else { MAX_JOBS / 2 };
             if self.tasks.len() >= limit {
                 break;
@@ -188,25 +188,26 @@ impl IssuerLoop {
             let job = Job {
                 issuer: Arc::clone(&self.issuer),
                 domain: domain.clone(),
-                goal: goal.clone(),
-                creating_account: Arc::clone(&self.creating_account),
+                params: params.clone(),
+                account_creation_lock: Arc::clone(&self.account_creation_lock),
             };
             let task = Some(self.tasks.spawn(job.run(work)));
-            self.jobs.insert(domain.clone(), JobState { goal, work, task, not_before: Duration::ZERO });
+            self.jobs.insert(domain.clone(), JobState { params, work, task, not_before: Duration::ZERO });
         }
     }
 
-    fn due_work(&self, view: &View, domain: &Domain, goal: &Goal) -> Option<Work> {
+    fn due_work(&self, view: &View, domain: &Domain, params: &JobParams) -> Option<Work> {
         let clock = &self.issuer.clock;
         let record = view.get::<ManagedCertificate>(domain.as_str());
         let now_ms = clock.now_ms();
-        let is_due = record
-            .is_none_or(|record| plan::next_attempt_ms(record, &goal.source, goal.settings_version, now_ms) <= now_ms);
-        let is_issued = record.is_some_and(|record| record.source.as_ref() == Some(&goal.source));
+        let is_due = record.is_none_or(|record| {
+            plan::next_attempt_ms(record, &params.source, params.settings_version, now_ms) <= now_ms
+        });
+        let is_issued = record.is_some_and(|record| record.source.as_ref() == Some(&params.source));
         let work = match (is_due, is_issued) {
             (true, true) => Work::Renew,
             (true, false) => Work::Issue,
-            (false, true) if matches!(goal.source, CertificateSource::Acme { .. }) => Work::QueryRenewalTime,
+            (false, true) if matches!(params.source, CertificateSource::Acme { .. }) => Work::QueryRenewalTime,
             (false, _) => return None,
         };
         let is_busy = |job: &JobState| job.task.is_some() || (job.work == work && clock.monotonic() < job.not_before);
@@ -215,10 +216,10 @@ impl IssuerLoop {
 
     fn warn_of_expiry(&mut self, view: &View) {
         let clock = &self.issuer.clock;
-        if clock.monotonic() >= self.warn_at {
+        if clock.monotonic() >= self.next_warning_at {
             for warning in statuses(view, clock.now_ms()).into_iter().filter_map(|status| status.warning) {
                 tracing::warn!("{warning}");
-                self.warn_at = clock.monotonic() + WARN_INTERVAL;
+                self.next_warning_at = clock.monotonic() + WARN_INTERVAL;
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::issuer::Issuer;
 
 /// The conditions under which a job was started. The job is stopped when one of them changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Goal {
+pub(crate) struct JobParams {
     pub(crate) source: CertificateSource,
     pub(crate) term: u64,
     pub(crate) settings_version: u64,
@@ -22,9 +22,9 @@ pub(crate) struct Goal {
 pub(crate) struct Job {
     pub(crate) issuer: Arc<Issuer>,
     pub(crate) domain: Domain,
-    pub(crate) goal: Goal,
+    pub(crate) params: JobParams,
     /// Shared by all jobs, so that the domains of one apply do not each create an account.
-    pub(crate) creating_account: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) account_creation_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// An uncommitted change to a domain's record.
@@ -46,7 +46,7 @@ impl Job {
         record: &T,
         value: &EncryptedValue,
     ) -> Result<SecretText, JobError> {
-        Ok(self.issuer.sealing.keyring(view)?.decrypt_text(record, value).map_err(KeyError::Encryption)?)
+        Ok(self.issuer.encryption.keyring(view)?.decrypt_text(record, value).map_err(KeyError::Encryption)?)
     }
 
     /// Updates the domain's record, unless another leader has taken over.
@@ -55,9 +55,9 @@ impl Job {
         let plan = |view: &View| -> Result<Option<Transaction>, JobError> {
             let mut transaction = Transaction::new(Actor::System);
             transaction
-                .check_term(self.goal.term)
+                .check_term(self.params.term)
                 .check_unchanged::<ManagedCertificate>(key, view.version::<ManagedCertificate>(key));
-            let keyring = self.issuer.sealing.keyring_for(&mut transaction, view)?;
+            let keyring = self.issuer.encryption.keyring_for(&mut transaction, view)?;
             let mut edit = Edit { record: self.record(view), transaction, view, keyring };
             change(&mut edit)?;
             if view.get(key) != Some(&edit.record) {

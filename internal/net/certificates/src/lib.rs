@@ -100,7 +100,7 @@ mod work;
 
 pub use acme::hook::DnsHook;
 pub use change::Change;
-pub use dashboard_site::{dashboard_settings, end_logins};
+pub use dashboard_site::{dashboard_settings, delete_logins};
 pub use issuer::{Issuer, IssuerNetwork, nodes_to_confirm};
 pub use issuer_loop::ISSUER;
 pub use plan::{LETS_ENCRYPT, Staging};

@@ -86,9 +86,10 @@ fn is_about_to_expire(custom: &IssuedCertificate, now_ms: u64) -> bool {
 
 /// Returns whether this leader may replace an internal certificate. With a wrong clock, it would replace valid
 /// certificates with ones that no client accepts.
-pub(crate) fn is_clock_credible(view: &View, root: &IssuedCertificate, now_ms: u64) -> bool {
-    let disagreeing = view.list::<NodeStatus>().filter(|status| status.details.contains_key(CLOCK_SKEW_DETAIL)).count();
-    now_ms >= root.not_before_ms && disagreeing * 2 <= view.count::<NodeStatus>()
+pub(crate) fn is_clock_plausible(view: &View, root: &IssuedCertificate, now_ms: u64) -> bool {
+    let skewed_nodes =
+        view.list::<NodeStatus>().filter(|status| status.details.contains_key(CLOCK_SKEW_DETAIL)).count();
+    now_ms >= root.not_before_ms && skewed_nodes * 2 <= view.count::<NodeStatus>()
 }
 
 const INTERNAL_CA_ADVICE: &str = "run `jaco cluster set dashboard_tls=internal`";
@@ -207,8 +208,10 @@ pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
 pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
     const FIRST_BACKOFF_MS: u64 = 15 * MINUTE_MS;
     let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);
-    let usual = (FIRST_BACKOFF_MS << doublings).min(DAY_MS);
-    issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.lifetime_ms() / 12))
+    let backoff = (FIRST_BACKOFF_MS << doublings).min(DAY_MS);
+    issued
+        .filter(|issued| now_ms < issued.not_after_ms)
+        .map_or(backoff, |issued| backoff.min(issued.lifetime_ms() / 12))
 }
 
 /// Returns the delay that a busy CA requested, if any. It applies only to the first few failures; after that, the

@@ -33,13 +33,14 @@ impl Job {
         let view = self.issuer.store.linearizable_view().await?;
         let record = self.record(&view);
         let now_ms = self.issuer.clock.now_ms();
-        let is_due = plan::next_attempt_ms(&record, &self.goal.source, self.goal.settings_version, now_ms) <= now_ms;
-        if plan::settings_version(&view) != self.goal.settings_version {
+        let is_due =
+            plan::next_attempt_ms(&record, &self.params.source, self.params.settings_version, now_ms) <= now_ms;
+        if plan::settings_version(&view) != self.params.settings_version {
             return Ok(Duration::ZERO);
         }
         let Some(settings) = view.get::<AcmeSettings>(CLUSTER_KEY).cloned() else { return Ok(Duration::ZERO) };
         drop(view);
-        match (work, &self.goal.source) {
+        match (work, &self.params.source) {
             (Work::QueryRenewalTime, _) => return Box::pin(AccountSession::query_renewal_time(&self, &settings)).await,
             (Work::Issue | Work::Renew, _) if !is_due => {}
             (Work::Issue | Work::Renew, CertificateSource::Internal { .. }) => self.sign().await?,
@@ -60,7 +61,7 @@ impl Job {
             .record(&view)
             .issued
             .is_some_and(|issued| !(issued.not_before_ms..issued.not_after_ms).contains(&now_ms));
-        if looks_invalid && !plan::is_clock_credible(&view, &authority.root, now_ms) {
+        if looks_invalid && !plan::is_clock_plausible(&view, &authority.root, now_ms) {
             return Err(JobError::WrongClock);
         }
         let root = WebCertificate {
@@ -72,13 +73,13 @@ impl Job {
 
     async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, JobError> {
         let on_staging = self.issuer.staging.applies(settings, record);
-        if let Some(missing) = diagnosis::check_name_exists(&*self.issuer.network, &self.domain).await {
+        if let Some(lookup_failure) = diagnosis::check_name_exists(&*self.issuer.network, &self.domain).await {
             let is_stored = record
                 .failure
                 .as_ref()
-                .is_some_and(|last| last.class == missing.class && last.source == self.goal.source);
+                .is_some_and(|last| last.class == lookup_failure.class && last.source == self.params.source);
             if !is_stored {
-                self.store_failure(&missing, on_staging).await?;
+                self.store_failure(&lookup_failure, on_staging).await?;
             }
             return Ok(LOOKUP_INTERVAL);
         }
@@ -108,8 +109,8 @@ impl Job {
                 .audit(event, [("domain", domain), ("acme_environment", environment), ("serial", &issued.serial)]);
             *record = ManagedCertificate {
                 issued: Some(issued),
-                source: Some(self.goal.source.clone()),
-                staging_done: matches!(self.goal.source, CertificateSource::Acme { .. }),
+                source: Some(self.params.source.clone()),
+                staging_done: matches!(self.params.source, CertificateSource::Acme { .. }),
                 ..ManagedCertificate::new(self.domain.clone())
             };
             Ok(())
@@ -131,7 +132,8 @@ impl Job {
             "failed to obtain a certificate"
         );
         self.edit(|Edit { record, transaction, .. }| {
-            let attempt = FailedAttempt { failure, goal: &self.goal, on_staging, at_ms: self.issuer.clock.now_ms() };
+            let attempt =
+                FailedAttempt { failure, params: &self.params, on_staging, at_ms: self.issuer.clock.now_ms() };
             if attempt.is_audited(record) {
                 transaction.audit(
                     "certificate_failed",

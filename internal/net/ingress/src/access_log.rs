@@ -110,7 +110,7 @@ fn write_all(queue: &Receiver<Box<Line>>, file: Option<&Path>, dropped: &AtomicU
 
 /// Opens the log file. It is reopened for each batch, so logrotate may move it at any time.
 fn open(path: &Path) -> io::Result<File> {
-    if path.metadata().is_ok_and(|found| found.len() >= MAX_FILE_BYTES) {
+    if path.metadata().is_ok_and(|metadata| metadata.len() >= MAX_FILE_BYTES) {
         std::fs::rename(path, path.with_added_extension("1"))?;
     }
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)

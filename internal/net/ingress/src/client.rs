@@ -41,7 +41,11 @@ impl ClientConnection {
     /// Reserves memory for a request. Returns false if the per-client or total memory limit would be exceeded.
     pub(crate) fn reserve(&self, bytes: usize) -> bool {
         let shared = &self.worker.shared;
-        shared.memory.take(self.remote.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
+        shared.memory.reserve(
+            self.remote.guard.memory(),
+            bytes,
+            (shared.limits.memory, shared.limits.memory_per_client),
+        )
     }
 
     pub(crate) fn release(&self, bytes: usize) {

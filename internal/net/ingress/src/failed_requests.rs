@@ -55,7 +55,7 @@ struct Window {
 impl Throttle {
     /// Calls `report` with the number of omitted requests, unless this request is omitted too. `report` returns whether
     /// it succeeded.
-    pub(crate) fn offer(&self, now_ms: u64, report: impl FnOnce(u64) -> bool) {
+    pub(crate) fn try_report(&self, now_ms: u64, report: impl FnOnce(u64) -> bool) {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.second != now_ms / 1000 {
             (window.second, window.reported) = (now_ms / 1000, 0);
@@ -76,7 +76,7 @@ mod tests {
     fn flood_is_counted_and_reported_with_the_next_request() {
         let (throttle, mut reported) = (Throttle::default(), Vec::new());
         for now_ms in [5000; 25].into_iter().chain([6000, 6001]) {
-            throttle.offer(now_ms, |omitted| {
+            throttle.try_report(now_ms, |omitted| {
                 reported.push(omitted);
                 true
             });

@@ -39,12 +39,12 @@ struct Fields<'a> {
 
 /// Builds the log line for a failed request.
 pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
-    let tried = failed.container.as_deref().and_then(|container| owner_of(view, container));
+    let container_owner = failed.container.as_deref().and_then(|container| owner_of(view, container));
     let active =
         || view.get::<Deployment>(failed.deployment.as_str()).map_or(0, |deployment| deployment.active_revision);
-    let service = tried.as_ref().map_or(&failed.service, |owner| owner.service).clone();
-    let replica = tried.as_ref().map(|owner| owner.replica.clone());
-    let revision = tried.map_or_else(active, |owner| owner.revision);
+    let service = container_owner.as_ref().map_or(&failed.service, |owner| owner.service).clone();
+    let replica = container_owner.as_ref().map(|owner| owner.replica.clone());
+    let revision = container_owner.map_or_else(active, |owner| owner.revision);
     let fields = Fields {
         status: failed.status,
         method: &failed.method,
@@ -97,7 +97,7 @@ mod tests {
         cluster_store, deployed, deployment_name, deployment_spec, ready_node, replica_desired, replica_observed,
         service, service_name,
     };
-    use jaco_types::{Outgoing, ReplicaState};
+    use jaco_types::{OutgoingContainer, ReplicaState};
 
     use super::*;
 
@@ -124,7 +124,7 @@ mod tests {
         let desired = ReplicaDesired { revision: 5, outgoing_revision: Some(4), generation: 2, ..first };
         let observed = ReplicaObserved {
             container_id: Some("new".to_owned()),
-            outgoing: Some(Outgoing { generation: 1, container_id: "old".to_owned(), endpoints: Vec::new() }),
+            outgoing: Some(OutgoingContainer { generation: 1, container_id: "old".to_owned(), endpoints: Vec::new() }),
             ..replica_observed(&desired, ReplicaState::Running)
         };
         (desired, observed)

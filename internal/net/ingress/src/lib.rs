@@ -55,8 +55,8 @@ pub use listen::{HttpListener, Scheme};
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
 pub use routes::{
-    Backend, Decryptor, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, TableSecrets, UpstreamProtocol,
-    render,
+    Backend, Decryptor, Endpoint, H2C_LABEL, PortRule, RouteMatch, RouteRule, Router, Table, TableSecrets,
+    UpstreamProtocol, render,
 };
 pub use server::{Ingress, StartError, WithdrawalResult};
-pub use stats::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};
+pub use stats::{DURATION_BUCKETS_MICROS, RequestStats, RouteStats, Stats};

@@ -17,7 +17,7 @@ const KEEPALIVE: TcpKeepalive =
 
 /// Enables `TCP_NODELAY` and keep-alive on a proxied connection, so that small messages are sent immediately and a dead
 /// peer is detected.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
 }
@@ -51,12 +51,12 @@ pub enum HttpListener {
     Inherited(TcpListener),
 }
 
-/// Opens a listening socket. `shared` allows additional sockets on the same address (`SO_REUSEPORT`). Without it, an
+/// Opens a listening socket. `reuse_port` allows additional sockets on the same address (`SO_REUSEPORT`). Without it, an
 /// address that another process uses is an error.
-pub(crate) fn bind_tcp(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
+pub(crate) fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = socket(address, Type::STREAM, Protocol::TCP)?;
     socket.set_reuse_address(true)?;
-    if shared {
+    if reuse_port {
         socket.set_reuse_port(true)?;
     }
     socket.bind(&address.into())?;
@@ -80,7 +80,7 @@ fn socket(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Soc
 }
 
 /// Opens the sockets and distributes them: the outer vector has one entry for each worker.
-pub(crate) fn spread(http: Vec<HttpListener>, workers: usize) -> io::Result<Vec<Vec<TcpListener>>> {
+pub(crate) fn per_worker(http: Vec<HttpListener>, workers: usize) -> io::Result<Vec<Vec<TcpListener>>> {
     let mut by_address: Vec<(SocketAddr, Vec<TcpListener>)> = Vec::new();
     for listener in http {
         let (address, sockets) = match listener {
@@ -95,23 +95,25 @@ pub(crate) fn spread(http: Vec<HttpListener>, workers: usize) -> io::Result<Vec<
             None => by_address.push((address, sockets)),
         }
     }
-    let mut spread: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
+    let mut per_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
     for (_, sockets) in by_address {
         let count = sockets.len();
         // Every socket needs a worker that accepts from it, and every worker needs a socket.
         for position in 0..count.max(workers) {
-            if let (Some(socket), Some(worker)) = (sockets.get(position % count), spread.get_mut(position % workers)) {
+            if let (Some(socket), Some(worker)) =
+                (sockets.get(position % count), per_worker.get_mut(position % workers))
+            {
                 worker.push(socket.try_clone()?);
             }
         }
     }
-    Ok(spread)
+    Ok(per_worker)
 }
 
 /// Duplicates each socket exactly once, even if several workers share it.
-pub(crate) fn distinct(spread: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
+pub(crate) fn clone_unique(per_worker: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
     let mut sockets: Vec<(u64, TcpListener)> = Vec::new();
-    for socket in spread.iter().flatten() {
+    for socket in per_worker.iter().flatten() {
         let cookie = SockRef::from(socket).cookie()?;
         if !sockets.iter().any(|(known, _)| *known == cookie) {
             sockets.push((cookie, socket.try_clone()?));
@@ -145,7 +147,7 @@ mod tests {
     async fn proxied_connection_has_keepalive_and_nodelay() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        prepare(&stream).unwrap();
+        set_socket_options(&stream).unwrap();
         let socket = SockRef::from(&stream);
         assert!(stream.nodelay().unwrap() && socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(60));

@@ -111,21 +111,21 @@ impl Listeners {
 
     fn reconcile(&mut self) {
         // Read this before the table: if it is true, the table below comes from the cluster state, not from the cache.
-        let confirmed = self.shared.is_confirmed();
+        let is_from_cluster_state = self.shared.is_confirmed();
         let table = self.shared.table.load_full();
         let keeper = &self.keeper;
         self.open.retain(|key, open| {
-            let wanted = table.ports.contains_key(key);
-            if !wanted {
+            let is_published = table.ports.contains_key(key);
+            if !is_published {
                 open.closed.cancel();
                 if let Some(listener) = &open.listener {
                     inherited::stop_listening(listener.as_ref());
                 }
                 keeper.forget(key.0, key.1);
             }
-            wanted
+            is_published
         });
-        let mut conditions = BTreeMap::new();
+        let mut unavailable = BTreeMap::new();
         for key in table.ports.keys() {
             if self.open.contains_key(key) {
                 continue;
@@ -135,17 +135,17 @@ impl Listeners {
                     self.open.insert(*key, open);
                 }
                 Err(error) => {
-                    conditions.insert(*key, self.owners.explain(*key, &error));
+                    unavailable.insert(*key, self.owners.explain(*key, &error));
                 }
             }
         }
-        self.owners.retain(|key| conditions.contains_key(key));
-        if confirmed {
+        self.owners.retain(|key| unavailable.contains_key(key));
+        if is_from_cluster_state {
             self.unclaimed.close(self.keeper.as_ref());
         }
-        self.shared.unavailable_ports.send_if_modified(|known| {
-            let is_new = *known != conditions;
-            *known = conditions;
+        self.shared.unavailable_ports.send_if_modified(|current| {
+            let is_new = *current != unavailable;
+            *current = unavailable;
             is_new
         });
     }

@@ -61,7 +61,7 @@ pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<Clien
     let version = request.version();
     let mut origin = Origin { address: remote.addresses.client.ip().to_canonical(), scheme: remote.scheme };
     if remote.is_trusted {
-        origin = origin.behind_proxy(request.headers(), |address| shared.trusts(address));
+        origin = origin.behind_proxy(request.headers(), |address| shared.is_trusted_proxy(address));
     }
     let line = shared.access_log.as_ref().map(|log| log.begin(&request, origin.address, origin.scheme.as_str()));
     let mut recorder = RequestRecorder::begin(&client, line);
@@ -100,15 +100,15 @@ async fn route(
     };
     let found = {
         let table = client.worker.shared.table.load();
-        if let Some(answer) = destination.key_authorization(&table) {
-            return Ok(reply::text(StatusCode::OK, answer));
+        if let Some(reply) = destination.key_authorization(&table) {
+            return Ok(reply::text(StatusCode::OK, reply));
         }
         if destination.is_dashboard(&table) { None } else { Some(destination.route(&table)?) }
     };
     let Some((route, path)) = found else {
         return Box::pin(to_dashboard::response(exchange, origin, &destination, request)).await;
     };
-    let began = recorder.began;
+    let started_at = recorder.started_at;
     let method = request.method().clone();
     let routed =
         Routed { client, origin, destination, route: recorder.set_route(route), last_upstream: Default::default() };
@@ -119,7 +119,7 @@ async fn route(
     let is_rejected = outcome.is_err();
     let mut response = outcome.unwrap_or_else(Rejection::response);
     if response.status().is_server_error() {
-        failure::report(&routed, Failure { method: &method, began, status: response.status(), is_rejected });
+        failure::report(&routed, Failure { method: &method, started_at, status: response.status(), is_rejected });
     }
     routed.route.response_headers.apply(response.headers_mut());
     Ok(response)
@@ -136,10 +136,14 @@ fn respond_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<O
         return Some(Err(Rejection::Forbidden));
     }
     if let Some(limit) = route.options.rate_limit
-        && let Err(wait) =
-            shared.rates.take(Subject::Route(route.state.id), origin.address, limit, shared.clock.now_micros())
+        && let Err(retry_after) = shared.rate_limiter.try_acquire(
+            Subject::Route(route.state.id),
+            origin.address,
+            limit,
+            shared.clock.now_micros(),
+        )
     {
-        return Some(Err(Rejection::RateLimited(wait)));
+        return Some(Err(Rejection::RateLimited(retry_after)));
     }
     if route.lacks_secrets {
         return Some(Err(Rejection::AuthUnavailable));
@@ -159,7 +163,7 @@ async fn forward(
     let shared = &client.worker.shared;
     let options = &route.options;
     check_size(routed, &request, upload.as_deref(), &exchange)?;
-    let client_side = prepare_head(routed, &mut request);
+    let client_upgrade = prepare_head(routed, &mut request);
     if !options.basic_auth.is_empty() {
         Box::pin(basic_auth::check(shared, route, origin.address, request.headers_mut())).await?;
     }
@@ -172,14 +176,14 @@ async fn forward(
     let preferred = if options.sticky { sticky::read(route, request.headers()) } else { None };
     route.request_headers.apply(request.headers_mut());
     let outbound = Outbound::new(routed, Recipient::Service { preferred }, path, upload);
-    let answer = match options.timeout_ms.map(Duration::from_millis).or(shared.limits.response_timeout) {
+    let reply = match options.timeout_ms.map(Duration::from_millis).or(shared.limits.response_timeout) {
         None => outbound.send(request).await?,
         Some(limit) => Box::pin(tokio::time::timeout(limit, outbound.send(request)))
             .await
             .map_err(|_| Rejection::UpstreamTimeout)??,
     };
-    let upstream = answer.borrowed.target.upstream().id;
-    let mut response = respond_to_client(answer, client_side, exchange)?;
+    let upstream = reply.borrowed_connection.target.upstream().id;
+    let mut response = respond_to_client(reply, client_upgrade, exchange)?;
     if options.sticky && preferred != Some(upstream) {
         sticky::set(route, upstream, origin.scheme, response.headers_mut());
     }
@@ -200,7 +204,7 @@ fn check_size(
     let size = request.body().size_hint();
     if let Some(upload) = upload {
         let limit = routed.route.options.max_body.or(routed.client.worker.shared.limits.request_body);
-        if !headers::is_plainly_framed(request.headers()) {
+        if !headers::has_supported_framing(request.headers()) {
             return Err(Rejection::TransferCoding);
         }
         if limit.is_some_and(|limit| size.lower() > limit) {
@@ -219,7 +223,7 @@ fn check_size(
 fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Option<OnUpgrade> {
     let Routed { client, origin, destination, route, .. } = routed;
     let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
-    let switch = headers::clean_request(request.headers_mut(), upgradable);
+    let upgrade_protocol = headers::clean_request(request.headers_mut(), upgradable);
     if !route.controlled_headers.is_empty() {
         headers::remove_other_spellings(request.headers_mut(), &route.controlled_headers);
     }
@@ -229,31 +233,31 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     if request.uri().authority().is_some() {
         request.headers_mut().insert(HOST, destination.host.clone());
     }
-    let reported = if client.remote.is_trusted { origin.address.to_string().parse().ok() } else { None };
+    let forwarded_for = if client.remote.is_trusted { origin.address.to_string().parse().ok() } else { None };
     headers::set_forwarded(
         request.headers_mut(),
-        reported.as_ref().unwrap_or(&client.address),
+        forwarded_for.as_ref().unwrap_or(&client.address),
         origin.scheme.as_str(),
         destination.host.clone(),
     );
-    request.headers_mut().insert(UPGRADE, switch?);
+    request.headers_mut().insert(UPGRADE, upgrade_protocol?);
     request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
     Some(hyper::upgrade::on(request))
 }
 
-fn respond_to_client(answer: UpstreamResponse, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
-    let UpstreamResponse { mut response, borrowed } = answer;
+fn respond_to_client(reply: UpstreamResponse, client_upgrade: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
+    let UpstreamResponse { mut response, borrowed_connection } = reply;
     exchange.mark_response_started();
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         // The client cannot follow an upstream that switches protocols unsolicited.
-        let client_side = client_side.ok_or(Rejection::Upstream)?;
-        if let Some(connection) = borrowed.connection {
+        let client_upgrade = client_upgrade.ok_or(Rejection::Upstream)?;
+        if let Some(connection) = borrowed_connection.connection {
             // The task exits by itself once it has handed the socket to the tunnel.
             connection.task.detach();
         }
-        return Ok(tunnel::switch(&exchange.client, client_side, response, borrowed.target));
+        return Ok(tunnel::switch(&exchange.client, client_upgrade, response, borrowed_connection.target));
     }
     headers::clean_response(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
-    Ok(response.map(|body| ResponseBody::upstream(body, borrowed, exchange)))
+    Ok(response.map(|body| ResponseBody::upstream(body, borrowed_connection, exchange)))
 }

@@ -13,7 +13,7 @@ pub(crate) mod section;
 pub(crate) mod table;
 
 pub use renderer::render;
-pub use router::{Found, Router};
+pub use router::{RouteMatch, Router};
 pub use secrets::{Decryptor, TableSecrets};
 pub use section::H2C_LABEL;
 pub use table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};

@@ -78,7 +78,7 @@ pub struct Ingress {
 struct ServingThread {
     thread: JoinHandle<()>,
     /// Resolves when the thread has dropped its runtime. The result is an error, because nothing is ever sent.
-    ended: oneshot::Receiver<()>,
+    exited: oneshot::Receiver<()>,
 }
 
 impl Ingress {
@@ -88,10 +88,15 @@ impl Ingress {
         let mut sockets = Vec::new();
         let mut by_worker = Vec::from_iter((0..workers).map(|_| Vec::new()));
         for (scheme, listeners) in [(Scheme::Http, options.http), (Scheme::Https, options.https)] {
-            let failed = |error| StartError::Listen(scheme, error);
-            let spread = listen::spread(listeners, workers).map_err(failed)?;
-            sockets.extend(listen::distinct(&spread).map_err(failed)?.into_iter().map(|socket| (scheme, socket)));
-            for (own, listeners) in by_worker.iter_mut().zip(spread) {
+            let listen_error = |error| StartError::Listen(scheme, error);
+            let listeners_by_worker = listen::per_worker(listeners, workers).map_err(listen_error)?;
+            sockets.extend(
+                listen::clone_unique(&listeners_by_worker)
+                    .map_err(listen_error)?
+                    .into_iter()
+                    .map(|socket| (scheme, socket)),
+            );
+            for (own, listeners) in by_worker.iter_mut().zip(listeners_by_worker) {
                 own.extend(listeners.into_iter().map(|listener| (scheme, listener)));
             }
         }
@@ -154,13 +159,13 @@ impl Ingress {
 
     /// Starts a thread that runs one future on its own runtime. The future is created before the thread, so that its errors are returned
     /// here.
-    fn spawn<F>(&self, name: &str, make: impl FnOnce(&Runtime) -> io::Result<F>) -> Result<(), StartError>
+    fn spawn<F>(&self, name: &str, build_future: impl FnOnce(&Runtime) -> io::Result<F>) -> Result<(), StartError>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Thread)?;
-        let future = make(&runtime).map_err(StartError::Thread)?;
-        let (alive, ended) = oneshot::channel();
+        let future = build_future(&runtime).map_err(StartError::Thread)?;
+        let (alive, exited) = oneshot::channel();
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
@@ -170,7 +175,7 @@ impl Ingress {
                 drop(alive);
             })
             .map_err(StartError::Thread)?;
-        lock(&self.threads).push(ServingThread { thread, ended });
+        lock(&self.threads).push(ServingThread { thread, exited });
         Ok(())
     }
 
@@ -179,7 +184,7 @@ impl Ingress {
         match cache::load(path, self.cache_key.as_ref()) {
             Ok(Some(table)) => {
                 // After a reboot, the mesh is not up yet, and this node's containers are not running.
-                self.shared.state().registry.count_as_starting(&table);
+                self.shared.state().registry.mark_starting(&table);
                 self.shared.apply(&table);
                 tracing::info!(
                     routes = table.routes.len(),
@@ -220,7 +225,11 @@ impl Ingress {
     ///
     /// The container stays withdrawn until a table no longer lists it. If the active table already omits it, the next
     /// table that lists it restores it. Dropping the future before it completes undoes the withdrawal.
-    pub fn withdraw(&self, container: &str, limit: Duration) -> impl Future<Output = WithdrawalResult> + Send + use<> {
+    pub fn withdraw(
+        &self,
+        container: &str,
+        drain_timeout: Duration,
+    ) -> impl Future<Output = WithdrawalResult> + Send + use<> {
         let upstreams = self.shared.state().registry.withdraw(container);
         let mut guard = WithdrawalGuard { shared: Arc::clone(&self.shared), container: Some(container.to_owned()) };
         async move {
@@ -229,13 +238,13 @@ impl Ingress {
                     upstream.until_drained().await;
                 }
             };
-            let outcome = timeout(limit, all).await;
+            let outcome = timeout(drain_timeout, all).await;
             guard.disarm();
             match outcome {
                 Ok(()) => WithdrawalResult::Idle,
                 Err(_elapsed) => match upstreams.iter().map(|upstream| upstream.active()).sum() {
                     0 => WithdrawalResult::Idle,
-                    left => WithdrawalResult::InFlight(left),
+                    remaining => WithdrawalResult::InFlight(remaining),
                 },
             }
         }
@@ -244,16 +253,16 @@ impl Ingress {
     /// Withdraws a local container that this node has reported as stopping. First waits for a table without the
     /// container, because only that table is sure to list its successor. Connections to published ports would otherwise
     /// fail, because they do not wait for a replica.
-    pub async fn withdraw_own(&self, container: &str, limit: Duration) -> WithdrawalResult {
+    pub async fn withdraw_local(&self, container: &str, drain_timeout: Duration) -> WithdrawalResult {
         let _still_listed = timeout(LOCAL_TABLE_TIMEOUT, self.until_unlisted(container)).await;
-        self.withdraw(container, limit).await
+        self.withdraw(container, drain_timeout).await
     }
 
     /// Withdraws a container that another node has reported as stopping. The table is authoritative: a container that
     /// it still lists after three seconds stays in routing, because this node may never learn when it is back.
-    pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
+    pub async fn withdraw_remote(&self, container: &str, drain_timeout: Duration) {
         if timeout(REMOTE_TABLE_TIMEOUT, self.until_unlisted(container)).await.is_ok() {
-            self.withdraw(container, limit).await;
+            self.withdraw(container, drain_timeout).await;
         }
     }
 
@@ -291,25 +300,25 @@ impl Ingress {
             route.counters.iter().for_each(|worker| worker.add_to(sum));
         }
         for (name, at_replicas) in self.shared.state().registry.in_flight_by_route() {
-            sum.routes.entry(name.clone()).or_default().at_replicas = at_replicas;
+            sum.routes.entry(name.clone()).or_default().upstream_in_flight = at_replicas;
         }
         sum.dropped_log_lines = self.shared.access_log.as_ref().map_or(0, |log| log.dropped.load(Relaxed));
         sum
     }
 
-    /// Stops accepting connections, lets in-flight requests finish, and aborts those that remain after `limit`. Idle
+    /// Stops accepting connections, lets in-flight requests finish, and aborts those that remain after `drain_timeout`. Idle
     /// keep-alive connections are closed after half a second. Returns when all threads have exited.
-    pub async fn stop(&self, limit: Duration) {
-        let deadline = Instant::now() + limit;
+    pub async fn stop(&self, drain_timeout: Duration) {
+        let deadline = Instant::now() + drain_timeout;
         // Clients could still connect to a socket that stays open here, but no thread would accept them.
         lock(&self.sockets).clear();
         self.shared.stop.drain();
         let threads = std::mem::take(&mut *lock(&self.threads));
         for mut serving in threads {
-            if tokio::time::timeout_at(deadline, &mut serving.ended).await.is_err() {
+            if tokio::time::timeout_at(deadline, &mut serving.exited).await.is_err() {
                 self.shared.stop.killed.cancel();
                 // Nothing is ever sent, so the error means that the thread has exited.
-                let _ended = serving.ended.await;
+                let _ended = serving.exited.await;
             }
             if serving.thread.join().is_err() {
                 tracing::error!("an ingress thread panicked");

@@ -37,12 +37,12 @@ pub(crate) struct Shared {
     pub(crate) memory: Budget,
     /// Memory that HTTP/2 connections have borrowed for uploads.
     pub(crate) read_ahead: Budget,
-    pub(crate) rates: RateLimiter,
+    pub(crate) rate_limiter: RateLimiter,
     /// Requests that are waiting for a starting replica.
     pub(crate) waiting_requests: Arc<ClientLimiter>,
     pub(crate) dashboard_requests: Arc<ClientLimiter>,
     /// A single permit, so that bcrypt never uses more than one core.
-    pub(crate) password_check: Arc<Semaphore>,
+    pub(crate) bcrypt_permit: Arc<Semaphore>,
     pub(crate) encoders: Arc<Semaphore>,
     /// Permits for responses from remote h2c replicas that use a wide window.
     pub(crate) remote_responses: Arc<Semaphore>,
@@ -53,13 +53,13 @@ pub(crate) struct Shared {
     pub(crate) https_port: u16,
     pub(crate) trusted_proxies: Vec<IpNet>,
     tickets: Arc<SessionTickets>,
-    placeholder: OnceLock<Result<WebAcceptor, WebError>>,
+    placeholder_acceptor: OnceLock<Result<WebAcceptor, WebError>>,
     container_tls: OnceLock<Result<WebConnector, WebError>>,
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
     pub(crate) pings: watch::Sender<PingResults>,
-    pub(crate) stop: Stop,
+    pub(crate) stop: ShutdownSignals,
     /// Set once a table from the cluster state is active. Until then, only the cached table can be active.
     confirmed: AtomicBool,
 }
@@ -74,18 +74,18 @@ pub(crate) struct State {
 
 /// The two phases of shutdown.
 #[derive(Default)]
-pub(crate) struct Stop {
+pub(crate) struct ShutdownSignals {
     /// Set before `draining` is canceled. It is cheap to read on every request.
-    pub(crate) began: AtomicBool,
+    pub(crate) is_draining: AtomicBool,
     /// Accept no new connections, and finish the in-flight requests.
     pub(crate) draining: CancellationToken,
     /// Stop everything immediately.
     pub(crate) killed: CancellationToken,
 }
 
-impl Stop {
+impl ShutdownSignals {
     pub(crate) fn drain(&self) {
-        self.began.store(true, Ordering::SeqCst);
+        self.is_draining.store(true, Ordering::SeqCst);
         self.draining.cancel();
     }
 }
@@ -101,10 +101,10 @@ impl Shared {
             clients: Arc::new(ClientLimiter::new(limits.connections, limits.connections_per_client)),
             memory: Budget::default(),
             read_ahead: Budget::default(),
-            rates: RateLimiter::default(),
+            rate_limiter: RateLimiter::default(),
             waiting_requests: Arc::new(ClientLimiter::new(limits.waiting_requests, limits.waiting_requests)),
             dashboard_requests: Arc::new(ClientLimiter::new(MAX_DASHBOARD_REQUESTS, MAX_DASHBOARD_REQUESTS_PER_CLIENT)),
-            password_check: Arc::new(Semaphore::new(1)),
+            bcrypt_permit: Arc::new(Semaphore::new(1)),
             encoders: Arc::new(Semaphore::new(limits.encoders)),
             remote_responses: Arc::new(Semaphore::new(limits.remote_responses)),
             access_log: None,
@@ -114,12 +114,12 @@ impl Shared {
             https_port: HTTPS_PORT,
             trusted_proxies: Vec::new(),
             tickets: Arc::new(SessionTickets::new(SystemWallClock)),
-            placeholder: OnceLock::new(),
+            placeholder_acceptor: OnceLock::new(),
             container_tls: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
             pings: watch::Sender::default(),
-            stop: Stop::default(),
+            stop: ShutdownSignals::default(),
             confirmed: AtomicBool::new(false),
             limits: Arc::new(limits),
         }
@@ -129,19 +129,19 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn trusts(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_trusted_proxy(&self, address: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|range| range.contains(&address.to_canonical()))
     }
 
     /// Returns the acceptor that terminates TLS for names without a certificate.
-    pub(crate) fn placeholder(&self) -> io::Result<WebAcceptor> {
+    pub(crate) fn placeholder_acceptor(&self) -> io::Result<WebAcceptor> {
         let make = || {
             WebAcceptor::new(
                 &WebCertificate::placeholder(SystemWallClock.now_ms())?,
                 &Arc::new(SessionTickets::new(SystemWallClock)),
             )
         };
-        self.placeholder.get_or_init(make).clone().map_err(io::Error::other)
+        self.placeholder_acceptor.get_or_init(make).clone().map_err(io::Error::other)
     }
 
     /// Returns the connector for containers that serve HTTPS.

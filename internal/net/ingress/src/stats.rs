@@ -11,7 +11,7 @@ pub const DURATION_BUCKETS_MICROS: [u64; 13] =
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Finished requests.
-    pub finished: Finished,
+    pub finished: RequestStats,
     /// Open client connections, including tunnels.
     pub active_connections: u64,
     /// Total number of accepted client connections.
@@ -34,7 +34,7 @@ pub struct Stats {
 
 /// Counters of finished requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Finished {
+pub struct RequestStats {
     /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
     pub requests: [u64; 5],
     /// Finished requests by duration, from the arrival of the head until the last byte is queued for the client. The
@@ -48,11 +48,11 @@ pub struct Finished {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RouteStats {
     /// Finished requests.
-    pub finished: Finished,
+    pub finished: RequestStats,
     /// In-flight requests.
     pub in_flight: u64,
     /// Requests and WebSockets that the service's replicas are currently handling.
-    pub at_replicas: u64,
+    pub upstream_in_flight: u64,
     /// Open connections whose first request was for this route.
     pub connections: u64,
     /// Body bytes received from clients.
@@ -64,7 +64,7 @@ pub struct RouteStats {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct WorkerStats {
-    pub(crate) finished: FinishedCounters,
+    pub(crate) finished: RequestCounters,
     pub(crate) opened: AtomicU64,
     pub(crate) closed: AtomicU64,
     pub(crate) rejected: AtomicU64,
@@ -72,9 +72,9 @@ pub(crate) struct WorkerStats {
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
     /// Response bytes queued on client connections.
-    pub(crate) handed_over: AtomicU64,
-    /// The part of `handed_over` that was written to client sockets or discarded.
-    pub(crate) drained: AtomicU64,
+    pub(crate) queued_bytes: AtomicU64,
+    /// The part of `queued_bytes` that was written to client sockets or discarded.
+    pub(crate) drained_bytes: AtomicU64,
 }
 
 impl WorkerStats {
@@ -90,19 +90,19 @@ impl WorkerStats {
         sum.parks += self.parks.load(Relaxed);
         sum.retries += self.retries.load(Relaxed);
         sum.upstream_failures += self.upstream_failures.load(Relaxed);
-        let drained = self.drained.load(Relaxed);
-        sum.waiting_bytes += self.handed_over.load(Relaxed).saturating_sub(drained);
+        let drained_bytes = self.drained_bytes.load(Relaxed);
+        sum.waiting_bytes += self.queued_bytes.load(Relaxed).saturating_sub(drained_bytes);
     }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct FinishedCounters {
+pub(crate) struct RequestCounters {
     requests: [AtomicU64; 5],
     durations: [AtomicU64; DURATION_BUCKETS_MICROS.len() + 1],
     duration_micros: AtomicU64,
 }
 
-impl FinishedCounters {
+impl RequestCounters {
     /// Counts a finished request.
     pub(crate) fn count(&self, status: u16, micros: u64) {
         if let Some(class) = self.requests.get(usize::from(status / 100).saturating_sub(1)) {
@@ -116,12 +116,12 @@ impl FinishedCounters {
         self.duration_micros.fetch_add(micros, Relaxed);
     }
 
-    pub(crate) fn add_to(&self, sum: &mut Finished) {
-        for (total, own) in sum.requests.iter_mut().zip(&self.requests) {
-            *total += own.load(Relaxed);
+    pub(crate) fn add_to(&self, sum: &mut RequestStats) {
+        for (total, counter) in sum.requests.iter_mut().zip(&self.requests) {
+            *total += counter.load(Relaxed);
         }
-        for (total, own) in sum.durations.iter_mut().zip(&self.durations) {
-            *total += own.load(Relaxed);
+        for (total, counter) in sum.durations.iter_mut().zip(&self.durations) {
+            *total += counter.load(Relaxed);
         }
         sum.duration_micros += self.duration_micros.load(Relaxed);
     }
@@ -131,7 +131,7 @@ impl FinishedCounters {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct RouteCounters {
-    pub(crate) finished: FinishedCounters,
+    pub(crate) finished: RequestCounters,
     pub(crate) in_flight: AtomicU64,
     pub(crate) connections: AtomicU64,
     pub(crate) received_bytes: AtomicU64,

@@ -156,9 +156,9 @@ impl Upstream {
     }
 
     /// Ejects the upstream from load balancing for this duration, after a failure.
-    pub(crate) fn eject(&self, now_ms: u64, length: Duration) {
-        let length = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-        self.ejected_until.store(now_ms.saturating_add(length), Ordering::Relaxed);
+    pub(crate) fn eject(&self, now_ms: u64, duration: Duration) {
+        let duration = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        self.ejected_until.store(now_ms.saturating_add(duration), Ordering::Relaxed);
     }
 
     fn is_usable(&self, now_ms: u64) -> bool {
@@ -176,10 +176,10 @@ impl Upstream {
         let mut position = idle.len();
         while position > 0 {
             position -= 1;
-            let Http1Connection { sender, server_name: own_name, .. } = &idle.get(position)?.connection;
+            let Http1Connection { sender, server_name: connection_name, .. } = &idle.get(position)?.connection;
             if sender.is_closed() {
                 idle.swap_remove(position);
-            } else if sender.is_ready() && own_name.as_deref() == server_name {
+            } else if sender.is_ready() && connection_name.as_deref() == server_name {
                 let found = idle.swap_remove(position);
                 if found.since.elapsed() < max_idle {
                     return Some(found.connection);
@@ -190,8 +190,8 @@ impl Upstream {
     }
 
     /// Pools a connection for the next request, even if it is still finishing its last one. The connection is closed
-    /// instead if `bound` idle connections are already pooled, or if the upstream is withdrawn.
-    pub(crate) fn put_http1(&self, worker: usize, connection: Http1Connection, since: Instant, bound: usize) {
+    /// instead if `max_connections` idle connections are already pooled, or if the upstream is withdrawn.
+    pub(crate) fn put_http1(&self, worker: usize, connection: Http1Connection, since: Instant, max_connections: usize) {
         // After a PROXY header the connection belongs to one client.
         if connection.sender.is_closed() || self.key.protocol == UpstreamProtocol::ProxyV2 {
             return;
@@ -200,21 +200,21 @@ impl Upstream {
             let mut idle = lock(&pool.http1);
             // Check under the lock: a withdrawal first sets the flag, and then takes the lock to close the idle
             // connections.
-            if idle.len() < bound && !self.is_withdrawn() {
+            if idle.len() < max_connections && !self.is_withdrawn() {
                 idle.push(IdleConnection { connection, since });
             }
         }
     }
 
-    pub(crate) fn shared_http2(&self, worker: usize, window: Window) -> Option<Http2Connection> {
+    pub(crate) fn find_http2(&self, worker: usize, window: Window) -> Option<Http2Connection> {
         lock(&self.pools.get(worker)?.http2).find_available(window)
     }
 
-    pub(crate) fn share_http2(&self, worker: usize, connection: &Http2Connection, bound: usize) {
+    pub(crate) fn put_http2(&self, worker: usize, connection: &Http2Connection, max_connections: usize) {
         if let Some(pool) = self.pools.get(worker) {
             let mut shared = lock(&pool.http2);
             if !self.is_withdrawn() {
-                shared.add(connection, bound);
+                shared.add(connection, max_connections);
             }
         }
     }
@@ -301,8 +301,8 @@ impl UpstreamSet {
         let first = (random as u32) as usize % count;
         let second = (first + 1 + ((random >> 32) as usize % (count.max(2) - 1))) % count;
         let pair = [self.upstreams.get(first), self.upstreams.get(second)];
-        let of_pair = pair.into_iter().flatten().filter(usable).min_by_key(|upstream| upstream.cost());
-        let chosen = of_pair
+        let best_of_two = pair.into_iter().flatten().filter(usable).min_by_key(|upstream| upstream.cost());
+        let chosen = best_of_two
             .or_else(|| self.upstreams.iter().filter(usable).min_by_key(|upstream| upstream.cost()))
             .or_else(|| {
                 self.upstreams

@@ -40,7 +40,7 @@ impl Worker {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.shared.stop.began.load(Relaxed)
+        self.shared.stop.is_draining.load(Relaxed)
     }
 
     /// Returns a random number. xorshift64* is good enough for load balancing, and only this worker uses the state.

@@ -16,7 +16,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
-use jaco_types::ranges::{is_part_of, overlap};
+use jaco_types::ranges::{is_strict_subnet, overlap};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, MeshPeer, NetworkScope, NetworkSpec, Node, NodeId, Stored,
     Subnet,
@@ -38,11 +38,11 @@ pub(crate) struct Addresses<'a> {
 }
 
 impl<'a> Addresses<'a> {
-    pub(crate) fn new(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, own_routes: &[Ipv4Net]) -> Self {
-        let others = view.list::<MeshPeer>().filter(|peer| peer.node != node && is_member(view, peer.node));
-        let routes = others.flat_map(|peer| &peer.host_routes).chain(own_routes).copied();
+    pub(crate) fn new(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local_routes: &[Ipv4Net]) -> Self {
+        let peers = view.list::<MeshPeer>().filter(|peer| peer.node != node && is_member(view, peer.node));
+        let routes = peers.flat_map(|peer| &peer.host_routes).chain(local_routes).copied();
         let host_routes = routes
-            .filter(|route| is_part_of(*route, cluster.ipam_pool) || is_part_of(*route, cluster.mesh_cidr))
+            .filter(|route| is_strict_subnet(*route, cluster.ipam_pool) || is_strict_subnet(*route, cluster.mesh_cidr))
             .collect();
         Addresses { view, cluster, node, host_routes }
     }
@@ -54,18 +54,18 @@ impl<'a> Addresses<'a> {
         port: u16,
         host_routes: Vec<Ipv4Net>,
     ) -> Result<Option<Transaction>, AddressError> {
-        let known = self.view.on_node::<MeshPeer>(self.node).next();
+        let recorded = self.view.on_node::<MeshPeer>(self.node).next();
         let is_free = |address: &Ipv4Addr| {
             let owner = self.view.get::<MeshPeer>(&address.to_string());
             owner.is_none_or(|owner| !is_member(self.view, owner.node)) && !self.is_routed((*address).into())
         };
         let range = self.cluster.mesh_cidr;
-        let address = known
-            .map(|known| known.address)
+        let address = recorded
+            .map(|recorded| recorded.address)
             .or_else(|| range.hosts().find(is_free))
             .ok_or(AddressError::MeshExhausted(range))?;
         let peer = MeshPeer { address, node: self.node, public_key, port, host_routes };
-        if known == Some(&peer) {
+        if recorded == Some(&peer) {
             return Ok(None);
         }
         let mut transaction = Transaction::new(Actor::Runtime);
@@ -82,43 +82,44 @@ impl<'a> Addresses<'a> {
         spec: &NetworkSpec,
         avoid: &[Ipv4Net],
     ) -> Result<Option<Transaction>, AddressError> {
-        let known = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
-        let known_in_pool = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
-        let Some(cidr) = self.choose_range(spec, known_in_pool, avoid) else {
-            return match known {
-                Some(known) if known_in_pool.is_some() => Ok(self.keep_range(known, spec)),
-                Some(_) | None => Err(self.exhausted(scope)),
+        let recorded = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
+        let recorded_in_pool =
+            recorded.map(|recorded| recorded.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
+        let Some(cidr) = self.choose_range(spec, recorded_in_pool, avoid) else {
+            return match recorded {
+                Some(recorded) if recorded_in_pool.is_some() => Ok(self.keep_range(recorded, spec)),
+                Some(_) | None => Err(self.exhausted_error(scope)),
             };
         };
         let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
-        let wanted = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
-        let block = AddressBlock { cidr: AddressBlock::around(cidr), node: self.node };
+        let desired = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
+        let block = AddressBlock { cidr: AddressBlock::containing(cidr), node: self.node };
 
         let needs_block = self.cluster.has_mesh() && spec.fixed.is_none();
-        let needs_claim = !self.cluster.has_mesh() && known_in_pool != Some(cidr);
+        let needs_claim = !self.cluster.has_mesh() && recorded_in_pool != Some(cidr);
         let lacks_block = needs_block && self.owner_of(block.cidr) != Some(self.node);
-        if known == Some(&wanted) && !lacks_block {
+        if recorded == Some(&desired) && !lacks_block {
             return Ok(None);
         }
 
         let mut transaction = Transaction::new(Actor::Runtime);
-        if let Some(known) = known {
-            let stays_in_block = needs_block && AddressBlock::around(known.cidr) == block.cidr;
+        if let Some(recorded) = recorded {
+            let stays_in_block = needs_block && AddressBlock::containing(recorded.cidr) == block.cidr;
             if !stays_in_block {
-                self.release_block(&mut transaction, known);
+                self.release_block(&mut transaction, recorded);
             }
-            if known.cidr != cidr {
-                self.release_claim(&mut transaction, known);
+            if recorded.cidr != cidr {
+                self.release_claim(&mut transaction, recorded);
             }
         }
         if needs_block {
             self.replace(&mut transaction, block);
         }
         if needs_claim {
-            self.claim_range(&mut transaction, &wanted);
+            self.claim_range(&mut transaction, &desired);
         }
         self.check(&mut transaction, self.cluster);
-        self.replace(&mut transaction, wanted);
+        self.replace(&mut transaction, desired);
         Ok(Some(transaction))
     }
 
@@ -137,27 +138,27 @@ impl<'a> Addresses<'a> {
 
     /// Returns the static range from the compose file, else the recorded range if it is still usable, else a free
     /// range. Returns `None` if the pool is exhausted.
-    fn choose_range(&self, spec: &NetworkSpec, known: Option<Ipv4Net>, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
+    fn choose_range(&self, spec: &NetworkSpec, recorded: Option<Ipv4Net>, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
         if let Some(fixed) = spec.fixed {
             return Some(fixed.subnet);
         }
-        if let Some(known) = known
-            && self.may_use(known)
-            && !overlaps_any(known, avoid)
+        if let Some(recorded) = recorded
+            && self.may_use(recorded)
+            && !overlaps_any(recorded, avoid)
         {
-            return Some(known);
+            return Some(recorded);
         }
         self.first_free(avoid)
     }
 
     /// Keeps a conflicting range because the pool is exhausted. The `internal` flag is still updated, because the
     /// firewall needs it.
-    fn keep_range(&self, known: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
-        if known.internal == spec.internal {
+    fn keep_range(&self, recorded: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
+        if recorded.internal == spec.internal {
             return None;
         }
         let mut transaction = Transaction::new(Actor::Runtime);
-        self.replace(&mut transaction, Subnet { internal: spec.internal, ..known.clone() });
+        self.replace(&mut transaction, Subnet { internal: spec.internal, ..recorded.clone() });
         Some(transaction)
     }
 
@@ -185,7 +186,7 @@ impl<'a> Addresses<'a> {
 
     /// Frees the block that contains a subnet, unless it also contains another subnet.
     fn release_block(&self, transaction: &mut Transaction, subnet: &Subnet) {
-        let block = AddressBlock { cidr: AddressBlock::around(subnet.cidr), node: self.node };
+        let block = AddressBlock { cidr: AddressBlock::containing(subnet.cidr), node: self.node };
         if self.owner_of(block.cidr) != Some(self.node) {
             return;
         }
@@ -202,8 +203,8 @@ impl<'a> Addresses<'a> {
     /// Returns the lowest free subnet in a block that this node owns, or else in a block that it can allocate.
     fn first_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
         let used: BTreeSet<Ipv4Net> = self.subnets().map(|subnet| subnet.cidr).collect();
-        let own = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
-        let ranges = own.chain(self.preferred_blocks()).chain([self.cluster.ipam_pool]);
+        let local_blocks = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
+        let ranges = local_blocks.chain(self.preferred_blocks()).chain([self.cluster.ipam_pool]);
         let mut candidates = ranges.filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
         candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
     }
@@ -221,11 +222,11 @@ impl<'a> Addresses<'a> {
 
     /// Whether a pool range is in a block that this node owns or can allocate, and no host routes it elsewhere.
     fn may_use(&self, cidr: Ipv4Net) -> bool {
-        let block = AddressBlock::around(cidr);
+        let block = AddressBlock::containing(cidr);
         // In a cluster that predates the mesh, one block can contain subnets of different nodes.
         let is_unshared = || !self.subnets().any(|subnet| subnet.node != self.node && block.contains(&subnet.cidr));
-        let may_have_block = || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node);
-        !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_have_block())
+        let may_own_block = || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node);
+        !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_own_block())
     }
 
     fn is_routed(&self, range: Ipv4Net) -> bool {
@@ -254,7 +255,7 @@ impl<'a> Addresses<'a> {
         transaction.put(record);
     }
 
-    fn exhausted(&self, scope: &NetworkScope) -> AddressError {
+    fn exhausted_error(&self, scope: &NetworkScope) -> AddressError {
         let host_routes = self.host_routes.iter().copied().collect();
         AddressError::PoolExhausted { pool: self.cluster.ipam_pool, scope: scope.clone(), host_routes }
     }

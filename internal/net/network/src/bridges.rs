@@ -54,7 +54,7 @@ pub(crate) struct Bridges {
 }
 
 /// Returns the networks that a node's replicas need, or `None` while the spec of any replica is missing.
-pub(crate) fn needed(view: &View, node: NodeId) -> Option<BTreeMap<NetworkScope, NetworkSpec>> {
+pub(crate) fn needed_networks(view: &View, node: NodeId) -> Option<BTreeMap<NetworkScope, NetworkSpec>> {
     let per_replica: Option<Vec<_>> =
         view.on_node::<ReplicaDesired>(node).map(|replica| replica_networks(view, replica)).collect();
     Some(per_replica?.into_iter().flatten().collect())
@@ -119,7 +119,7 @@ impl Bridges {
     /// caught up.
     pub(crate) async fn repair_all(&self, view: &View, cluster: &ClusterMeta) -> Result<(), NetworkError> {
         let node = self.shared.options.node;
-        let Some(needed) = needed(view, node) else { return Ok(()) };
+        let Some(needed_networks) = needed_networks(view, node) else { return Ok(()) };
         let listed = self.engine().networks(label::CLUSTER_ID, &cluster.cluster_id).await?;
         let mut found: BTreeMap<String, Network> =
             listed.into_iter().map(|network| (network.name.clone(), network)).collect();
@@ -127,7 +127,7 @@ impl Bridges {
         let addresses = self.addresses(view, cluster);
         let detached = self.detached(view);
         let mut result = Ok(());
-        for (scope, spec) in &needed {
+        for (scope, spec) in &needed_networks {
             let is_up_to_date =
                 match (found.remove(&scope.engine_name()), view.get::<Subnet>(&Subnet::key_of(scope, node))) {
                     (Some(network), Some(subnet)) => {
@@ -143,7 +143,7 @@ impl Bridges {
                 result = result.and(self.ensure(cluster, scope, spec, Some(nftables)).await);
             }
         }
-        let recorded = view.on_node::<Subnet>(node).filter(|subnet| !needed.contains_key(&subnet.scope));
+        let recorded = view.on_node::<Subnet>(node).filter(|subnet| !needed_networks.contains_key(&subnet.scope));
         let mut unneeded: BTreeMap<String, Option<&NetworkScope>> =
             found.into_keys().map(|name| (name, None)).collect();
         unneeded.extend(recorded.map(|subnet| (subnet.scope.engine_name(), Some(&subnet.scope))));
@@ -166,7 +166,7 @@ impl Bridges {
         nftables: Option<bool>,
     ) -> Result<(), NetworkError> {
         let name = scope.engine_name();
-        let _one_at_a_time = self.lock(&name).await;
+        let _guard = self.lock(&name).await;
         let mut to_reconnect = BTreeMap::new();
         let mut rejected = Vec::new();
         let subnet = loop {
@@ -216,11 +216,11 @@ impl Bridges {
         let key = Subnet::key_of(scope, self.shared.options.node);
         let is_recorded = matches!(self.addresses(&store.view(), cluster).allocate(scope, spec, rejected), Ok(None));
         if !is_recorded {
-            let others =
+            let other_networks =
                 self.engine().all_networks().await?.into_iter().filter(|network| network.name != scope.engine_name());
             let avoid: Vec<Ipv4Net> =
-                others.filter_map(|network| network.subnet).chain(rejected.iter().copied()).collect();
-            let _one_at_a_time = self.allocation_lock.lock().await;
+                other_networks.filter_map(|network| network.subnet).chain(rejected.iter().copied()).collect();
+            let _guard = self.allocation_lock.lock().await;
             let retry = Retry { attempts: MAX_ALLOCATION_ATTEMPTS, ..Retry::default() };
             update(store, retry, |view| self.addresses(view, cluster).allocate(scope, spec, &avoid)).await.map_err(
                 |error| match error {

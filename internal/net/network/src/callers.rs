@@ -29,13 +29,13 @@ pub(crate) struct Callers {
 }
 
 /// Returns the ID of the container that receives a replica's traffic.
-fn serving<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a str> {
+fn serving_container<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a str> {
     view.get::<ReplicaObserved>(replica.id.as_str())?.serving(replica)?.0
 }
 
 /// Whether the DNS names of a container's service still resolve to it.
 pub(crate) fn is_in_dns(view: &View, container: &str) -> bool {
-    view.list::<ReplicaDesired>().any(|replica| serving(view, replica) == Some(container))
+    view.list::<ReplicaDesired>().any(|replica| serving_container(view, replica) == Some(container))
 }
 
 impl Callers {
@@ -44,7 +44,8 @@ impl Callers {
     pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
         let (spec, service) = container.spec(view)?;
         let mut peers = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
-        let has_serving_peer = peers.any(|replica| serving(view, replica).is_some_and(|other| other != container.id));
+        let has_serving_peer =
+            peers.any(|replica| serving_container(view, replica).is_some_and(|other| other != container.id));
         if !has_serving_peer {
             return None;
         }

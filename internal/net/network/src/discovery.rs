@@ -69,10 +69,10 @@ impl Discovery {
         Ok(network)
     }
 
-    /// Removes the sandbox networks that have no containers, except those for the egress policies in `kept`.
-    pub async fn remove_sandbox_networks(&self, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
+    /// Removes the sandbox networks that have no containers, except those for the egress policies in `keep`.
+    pub async fn remove_sandbox_networks(&self, keep: &BTreeSet<Egress>) -> Result<(), UserError> {
         let _guard = self.sandbox_bridges.lock().await;
-        Ok(sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await?)
+        Ok(sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), keep).await?)
     }
 
     /// Creates the components. Nothing runs until [`Discovery::spawn`] is called.
@@ -137,7 +137,7 @@ impl Discovery {
             let mut responded = BTreeMap::new();
             for (peer, path) in peers.iter().filter_map(|peer| Some((peer, *paths.get(&peer.address)?))) {
                 let bits_per_second = (!quick && responded.len() < MAX_SPEED_TESTS)
-                    .then(|| probe::speed(peer.address, path.mtu))
+                    .then(|| probe::measure_throughput(peer.address, path.mtu))
                     .transpose()?;
                 responded.insert(peer.node, PeerCheck { path, bits_per_second });
             }
@@ -193,7 +193,7 @@ impl Networks for Discovery {
         Ok(self.bridges.assignments.assign(replica, spec)?)
     }
 
-    fn follow(&self, containers: &BTreeMap<String, Container>) {
+    fn sync_containers(&self, containers: &BTreeMap<String, Container>) {
         self.shared
             .set_local(|local| &mut local.containers, Some(containers.values().map(LocalContainer::from).collect()));
         self.bridges.assignments.release_fulfilled_reservations();

@@ -32,8 +32,8 @@ fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
     if host_routes.is_empty() {
         return String::new();
     }
-    let named: Vec<String> = host_routes.iter().take(MAX_LISTED_ROUTES).map(ToString::to_string).collect();
-    format!(", and host routes overlap part of the pool ({})", named.join(", "))
+    let listed: Vec<String> = host_routes.iter().take(MAX_LISTED_ROUTES).map(ToString::to_string).collect();
+    format!(", and host routes overlap part of the pool ({})", listed.join(", "))
 }
 
 /// Why this node's containers cannot be isolated. No container starts while this is the case.
@@ -103,8 +103,10 @@ pub(crate) enum SandboxError {
 /// Why neither the daemon nor the network helper could execute a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
-    #[error("{own}, and the network helper is not responding ({error}); run `systemctl start jaco-network.socket`")]
-    NoResponse { own: io::Error, error: io::Error },
+    #[error(
+        "{daemon_error}, and the network helper is not responding ({error}); run `systemctl start jaco-network.socket`"
+    )]
+    NoResponse { daemon_error: io::Error, error: io::Error },
     /// The reason that the helper returned.
     #[error("{0}")]
     Failed(String),

@@ -91,12 +91,12 @@ impl Firewall {
     }
 
     fn write(&mut self, policy: Policy) -> Result<(), FirewallError> {
-        let before = self.applied.take();
-        let changes = before.as_ref().and_then(|before| policy.changed_elements(before));
+        let previous = self.applied.take();
+        let changes = previous.as_ref().and_then(|previous| policy.changed_elements(previous));
         let is_applied = changes.is_some_and(|changes| self.change_elements(&changes).is_ok());
         if !is_applied {
             self.replace(&policy.table())?;
-            if let Err(error) = conntrack::delete_stale_udp_flows(&self.socket, before.as_ref(), &policy) {
+            if let Err(error) = conntrack::delete_stale_udp_flows(&self.socket, previous.as_ref(), &policy) {
                 tracing::warn!(%error, "cannot delete the conntrack entries of UDP flows to removed replicas; they \
                                         remain until the flows are idle");
             }
@@ -184,14 +184,14 @@ impl Firewall {
     /// Whether the kernel has exactly this table: every chain, every rule in order, and every set element.
     fn matches_kernel(&self, table: &Table) -> bool {
         (0..MAX_READ_ATTEMPTS).any(|_| {
-            self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
-                && self.lists(libc::NFT_MSG_GETCHAIN, encode::chains(table))
-                && self.lists(libc::NFT_MSG_GETRULE, encode::rules(table))
-                && table.sets.iter().all(|set| set.is_meter() || self.lists_elements(set))
+            self.dump_matches(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
+                && self.dump_matches(libc::NFT_MSG_GETCHAIN, encode::chains(table))
+                && self.dump_matches(libc::NFT_MSG_GETRULE, encode::rules(table))
+                && table.sets.iter().all(|set| set.is_meter() || self.elements_match(set))
         })
     }
 
-    fn lists(&self, request: i32, mut expected: impl Iterator<Item = Vec<Attribute>>) -> bool {
+    fn dump_matches(&self, request: i32, mut expected: impl Iterator<Item = Vec<Attribute>>) -> bool {
         let Ok(responses) = self.socket.call(&[message(request, DUMP, vec![text(encode::TABLE_NAME, TABLE)])]) else {
             return false;
         };
@@ -201,7 +201,7 @@ impl Firewall {
         expected.all(is_next) && found.next().is_none()
     }
 
-    fn lists_elements(&self, set: &Set) -> bool {
+    fn elements_match(&self, set: &Set) -> bool {
         let Ok(responses) = self.socket.call(&[message(libc::NFT_MSG_GETSETELEM, DUMP, encode::set_name(set))]) else {
             return false;
         };
@@ -213,10 +213,10 @@ impl Firewall {
 /// Returns the messages that replace a table's rules and sets, but not its meters, which track the sandboxes' open
 /// connections.
 fn replace_rules_and_sets(table: &Table) -> Vec<Message> {
-    let others = || table.sets.iter().filter(|set| !set.is_meter());
+    let plain_sets = || table.sets.iter().filter(|set| !set.is_meter());
     let mut messages = vec![message(libc::NFT_MSG_DELRULE, 0, vec![text(encode::TABLE_NAME, TABLE)])];
-    messages.extend(others().map(|set| message(libc::NFT_MSG_DELSET, 0, encode::set_name(set))));
-    messages.extend(new_sets(others()));
+    messages.extend(plain_sets().map(|set| message(libc::NFT_MSG_DELSET, 0, encode::set_name(set))));
+    messages.extend(new_sets(plain_sets()));
     messages.extend(new_rules(table));
     messages
 }

@@ -30,7 +30,7 @@ use crate::callers::Callers;
 use crate::error::HelperError;
 use crate::firewall::accept_rules;
 use crate::firewall::container::ContainerRules;
-use crate::local::Run;
+use crate::local::ContainerInstance;
 use crate::netlink::Socket;
 use crate::netlink::routes::{NextHop, Route};
 use crate::probe;
@@ -62,9 +62,9 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub(crate) fn in_run(cluster_id: &str, run: &Run, task: Task) -> Self {
-        let (cluster_id, container) = (cluster_id.to_owned(), run.container.clone());
-        Request::InContainer { cluster_id, container, last_namespace: Some(run.namespace.clone().into()), task }
+    pub(crate) fn in_instance(cluster_id: &str, instance: &ContainerInstance, task: Task) -> Self {
+        let (cluster_id, container) = (cluster_id.to_owned(), instance.container.clone());
+        Request::InContainer { cluster_id, container, last_namespace: Some(instance.namespace.clone().into()), task }
     }
 }
 
@@ -106,7 +106,7 @@ impl Helper {
     /// Executes a request. The daemon tries it in-process first, because it may be running as root and without a
     /// helper.
     pub(crate) async fn call(&self, request: Request) -> Result<Outcome, HelperError> {
-        let own_error = match execute(self.engine.as_ref(), request.clone()).await {
+        let daemon_error = match execute(self.engine.as_ref(), request.clone()).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
@@ -117,7 +117,7 @@ impl Helper {
         };
         let response: io::Result<Result<Outcome, String>> =
             timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        response.map_err(|error| HelperError::NoResponse { own: own_error, error })?.map_err(HelperError::Failed)
+        response.map_err(|error| HelperError::NoResponse { daemon_error, error })?.map_err(HelperError::Failed)
     }
 }
 
@@ -172,7 +172,7 @@ async fn execute(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
             Task::SetRoutes(routes) => set_routes(&routes).map(|()| Outcome::Done),
             Task::SetRules(rules) => rules.apply().map(|()| Outcome::Done),
             Task::Await(callers) => callers.wait_for_disconnect().map(|()| Outcome::Done),
-            Task::Try { address, port } => try_address(address, port),
+            Task::Try { address, port } => probe_address(address, port),
         }
     };
     // A pool thread must not be left in the namespace, so the task runs on a thread that exits afterward.
@@ -218,18 +218,18 @@ fn open_namespace(path: &Path) -> io::Result<File> {
 fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
     let socket = Socket::routing()?;
     let via = |gateway: Ipv4Addr, to: Ipv4Net| Route { to, metric: 0, next: NextHop::Gateway(gateway) };
-    let mut wanted: BTreeSet<Route> =
+    let mut desired: BTreeSet<Route> =
         networks.iter().flat_map(|(gateway, subnets)| subnets.iter().map(|to| via(*gateway, *to))).collect();
     // Docker does not know which networks are internal, so its default route may be wrong. A default route set by a VPN
     // in the container is kept.
     let is_via_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
     if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_via_bridge) {
-        wanted.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));
+        desired.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));
     }
-    socket.set_routes(&wanted)
+    socket.set_routes(&desired)
 }
 
-fn try_address(address: Ipv4Addr, port: Option<u16>) -> io::Result<Outcome> {
+fn probe_address(address: Ipv4Addr, port: Option<u16>) -> io::Result<Outcome> {
     let Some(port) = port else { return Ok(probe::ping(address)?.map_or(Outcome::NoAnswer, |_| Outcome::Done)) };
     Ok(match TcpStream::connect_timeout(&(address, port).into(), CONNECT_TIMEOUT) {
         Ok(_) => Outcome::Done,

@@ -23,14 +23,14 @@ use crate::error::IsolationError;
 use crate::firewall::{Attempts, Firewall, FirewallError, Policy};
 use crate::helper::{ContainerRoutes, Helper, Request};
 use crate::interfaces::{BRIDGE_PREFIX, MESH, host_routes};
-use crate::local::Run;
+use crate::local::ContainerInstance;
 use crate::mesh::config::{MeshConfig, Peer};
 use crate::mesh::{DeviceKind, Mesh};
 use crate::netlink::Socket;
 use crate::render::{Zones, render};
 use crate::shared::{Shared, replace};
 
-/// How long [`Policy::resets_unknown`] stays enabled after a boot. No common conntrack setting expires a connection
+/// How long [`Policy::resets_untracked`] stays enabled after a boot. No common conntrack setting expires a connection
 /// sooner.
 const BOOT_RESET_PERIOD: Duration = Duration::from_secs(300);
 
@@ -46,7 +46,7 @@ pub(crate) struct Host {
     /// Results of the last pass, for the other control loops.
     pub(crate) names: watch::Sender<Arc<NameTable>>,
     pub(crate) peers: watch::Sender<Vec<Peer>>,
-    pub(crate) container_routes: watch::Sender<BTreeMap<Run, ContainerRoutes>>,
+    pub(crate) container_routes: watch::Sender<BTreeMap<ContainerInstance, ContainerRoutes>>,
     /// How many times the table was restored after another process modified it.
     pub(crate) repairs: watch::Sender<u64>,
 }
@@ -111,27 +111,27 @@ impl Host {
             return Ok(());
         }
         let Some(cluster) = view.cluster() else { return Ok(()) };
-        let reported = |result: Result<(), IsolationError>| {
+        let report = |result: Result<(), IsolationError>| {
             self.shared.report(NetworkProblem::Isolation, result.as_ref().err().map(ToString::to_string).as_deref());
             result
         };
         if let Err(error) = self.read_routes(drivers, cluster) {
-            return reported(Err(IsolationError::Routes(error)));
+            return report(Err(IsolationError::Routes(error)));
         }
         self.shared.set_local(|local| &mut local.unavailable_ports, options.unavailable_ports.borrow().clone());
         let local = self.shared.local.borrow().clone();
-        let world = render(&view, cluster, options.node, options.dns_port, &local, &mut drivers.zones);
-        self.names.send_replace(Arc::new(world.names));
+        let rendered = render(&view, cluster, options.node, options.dns_port, &local, &mut drivers.zones);
+        self.names.send_replace(Arc::new(rendered.names));
         // Binding the resolver's port also prevents a second daemon on this host from overwriting the first one's table
         // and routes.
         if let Err(error) = self.start_resolver(drivers) {
-            return reported(Err(IsolationError::Resolver { port: options.dns_port, error }));
+            return report(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
-        let isolated = reported(self.apply_firewall(drivers, world.policy).map_err(IsolationError::Firewall));
+        let isolated = report(self.apply_firewall(drivers, rendered.policy).map_err(IsolationError::Firewall));
         // Without the table, remote containers in any network could reach this node's containers.
-        let config = if isolated.is_ok() { world.mesh } else { None };
-        self.apply_mesh(drivers, DesiredMesh { config, unreachable: world.unreachable });
-        self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
+        let config = if isolated.is_ok() { rendered.mesh } else { None };
+        self.apply_mesh(drivers, DesiredMesh { config, unreachable: rendered.unreachable });
+        self.container_routes.send_if_modified(|routes| replace(routes, rendered.container_routes));
         isolated
     }
 
@@ -170,7 +170,7 @@ impl Host {
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
         // The retry covers a process that is reloading all rules at this moment, and a kernel without
         // `nft_reject_inet`.
-        if firewall.apply(Policy { resets_unknown, ..policy.clone() }).is_err() {
+        if firewall.apply(Policy { resets_untracked: resets_unknown, ..policy.clone() }).is_err() {
             drivers.booted_at = None;
             firewall.apply(policy)?;
         }
@@ -181,12 +181,12 @@ impl Host {
         Ok(())
     }
 
-    fn apply_mesh(&self, drivers: &mut Drivers, wanted: DesiredMesh) {
-        if drivers.applied.as_ref() == Some(&wanted) {
+    fn apply_mesh(&self, drivers: &mut Drivers, desired: DesiredMesh) {
+        if drivers.applied.as_ref() == Some(&desired) {
             return;
         }
         let problem =
-            drivers.mesh.apply(wanted.config.as_ref(), &wanted.unreachable).err().map(|error| match error.kind() {
+            drivers.mesh.apply(desired.config.as_ref(), &desired.unreachable).err().map(|error| match error.kind() {
                 io::ErrorKind::AddrInUse => {
                     format!(
                         "UDP port {} is in use by another process; set wg_port in jacod.yaml",
@@ -196,12 +196,12 @@ impl Host {
                 _ => format!("cannot set up the mesh interface {MESH}: {error}"),
             });
         self.shared.report(NetworkProblem::Mesh, problem.as_deref());
-        let peers = match &wanted.config {
+        let peers = match &desired.config {
             Some(config) if problem.is_none() => config.peers.clone(),
             Some(_) | None => Vec::new(),
         };
-        self.peers.send_if_modified(|known| replace(known, peers));
-        drivers.applied = problem.is_none().then_some(wanted);
+        self.peers.send_if_modified(|current| replace(current, peers));
+        drivers.applied = problem.is_none().then_some(desired);
     }
 
     pub(crate) fn device(&self) -> Option<DeviceKind> {

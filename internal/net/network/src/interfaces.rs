@@ -15,7 +15,7 @@ pub(crate) const BRIDGE_PREFIX: &str = "jaco-";
 /// The name prefix of sandbox bridges. The names of other bridges continue with hexadecimal digits.
 pub(crate) const SANDBOX_PREFIX: &str = "jaco-s";
 /// The prefix that the mesh device and the bridges have in common.
-pub(crate) const OUR_PREFIX: &str = "jaco";
+pub(crate) const INTERFACE_PREFIX: &str = "jaco";
 
 /// Returns the name of the bridge for sandboxes whose egress policy has this [key](jaco_types::Egress::key).
 pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
@@ -26,14 +26,17 @@ pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
 /// ranges, and ranges that overlap the cluster's. The latter come first, because the list is truncated.
 pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     let socket = Socket::routing()?;
-    let is_via_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
+    let is_via_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(INTERFACE_PREFIX));
     let collides =
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
     let routes = socket.routes()?;
     let main_table = routes.foreign.into_iter().filter(|route| !is_via_bridge(route)).map(|route| route.to);
     // JACO's own routes in Tailscale's table take precedence over a wider route.
-    let is_wider =
-        |range: &Ipv4Net| [cluster.ipam_pool, cluster.mesh_cidr].iter().any(|own| range != own && range.contains(own));
+    let is_wider = |range: &Ipv4Net| {
+        [cluster.ipam_pool, cluster.mesh_cidr]
+            .iter()
+            .any(|cluster_range| range != cluster_range && range.contains(cluster_range))
+    };
     let all = main_table.chain(routes.tailscale.into_iter().filter(|range| !is_wider(range)));
     // Many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));

@@ -13,11 +13,11 @@ use jaco_types::{
 
 /// The state of this node that is not in the store.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Local {
+pub(crate) struct LocalState {
     /// The cluster's containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<Vec<LocalContainer>>,
     /// The container instances for which setting routes was attempted, successfully or not.
-    pub(crate) routes_attempted: BTreeSet<Run>,
+    pub(crate) routes_attempted: BTreeSet<ContainerInstance>,
     /// See [`crate::host_routes`].
     pub(crate) host_routes: Vec<Ipv4Net>,
     /// The measured path MTU to each node.
@@ -30,7 +30,7 @@ pub(crate) struct Local {
     pub(crate) sandbox_subnets: BTreeSet<Ipv4Net>,
 }
 
-impl Local {
+impl LocalState {
     pub(crate) fn containers(&self) -> impl Iterator<Item = &LocalContainer> {
         self.containers.iter().flatten()
     }
@@ -38,7 +38,7 @@ impl Local {
 
 /// A container from one start until it stops. Each instance has a new network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Run {
+pub(crate) struct ContainerInstance {
     pub(crate) container: String,
     pub(crate) started_at_ms: u64,
     /// The path of its network namespace.
@@ -54,7 +54,7 @@ pub(crate) struct LocalContainer {
     pub(crate) service: String,
     pub(crate) spec_hash: String,
     /// `None` while it is not running.
-    pub(crate) run: Option<Run>,
+    pub(crate) instance: Option<ContainerInstance>,
     /// Its addresses, by Docker network name.
     pub(crate) addresses: BTreeMap<String, Option<Ipv4Addr>>,
     pub(crate) resolv_conf: Option<String>,
@@ -69,7 +69,7 @@ impl From<&Container> for LocalContainer {
             deployment: container.label(label::DEPLOYMENT).to_owned(),
             service: container.label(label::SERVICE).to_owned(),
             spec_hash: container.label(label::SPEC_HASH).to_owned(),
-            run: started.map(|started_at_ms| Run {
+            instance: started.map(|started_at_ms| ContainerInstance {
                 container: container.id.clone(),
                 started_at_ms,
                 namespace: container.network_namespace.clone(),

@@ -48,26 +48,26 @@ const SLOW_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration:
 
 /// The components that all loops share.
 #[derive(Clone)]
-struct Parts {
+struct Components {
     shared: Arc<Shared>,
     host: Arc<Host>,
 }
 
 struct MainPass {
-    parts: Parts,
-    pace: PassLimiter,
+    components: Components,
+    limiter: PassLimiter,
 }
 
 impl LoopBody for MainPass {
     type Error = LoopError;
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
-        let replicas = self.parts.shared.options.store.view().count::<ReplicaDesired>();
+        let replicas = self.components.shared.options.store.view().count::<ReplicaDesired>();
         // Bypass the rate limit if another process may have removed the isolation rules.
-        if !self.parts.host.check_table.load(Ordering::Relaxed) {
-            self.pace.acquire(replicas).await;
+        if !self.components.host.check_table.load(Ordering::Relaxed) {
+            self.limiter.acquire(replicas).await;
         }
-        self.parts.finish_pass(self.parts.host.sync().await)
+        self.components.finish_pass(self.components.host.sync().await)
     }
 }
 
@@ -78,75 +78,83 @@ pub(crate) fn spawn(
     bridges: &Arc<Bridges>,
     redirector: &Arc<Redirector>,
 ) {
-    let parts = Parts { shared: Arc::clone(shared), host: Arc::clone(host) };
+    let components = Components { shared: Arc::clone(shared), host: Arc::clone(host) };
     let slow = |name| LoopSpec::new(name, RESYNC_INTERVAL).backoff(SLOW_BACKOFF);
-    let quick = |name| {
+    let fast = |name| {
         LoopSpec::new(name, RESYNC_INTERVAL)
             .backoff(FAST_BACKOFF)
             .debounce(Duration::from_millis(5), Duration::from_millis(50))
     };
-    let body = MainPass { parts: parts.clone(), pace: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL) };
-    parts.spawn(supervisor, quick("network"), body, Parts::wake_host);
+    let body =
+        MainPass { components: components.clone(), limiter: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL) };
+    components.spawn(supervisor, fast("network"), body, Components::wake_main_loop);
     let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), RESYNC_INTERVAL);
-    parts.spawn(supervisor, slow("network-bridges"), body, async |parts, wake| {
-        tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake));
+    components.spawn(supervisor, slow("network-bridges"), body, async |components, wake| {
+        tokio::join!(components.on_store(&wake), on_change(components.shared.local.subscribe(), &wake));
     });
     let body = records::Pass::new(Arc::clone(shared), Arc::clone(host));
-    parts.spawn(supervisor, slow("network-records"), body, async |parts, wake| {
-        let repairs = on_change(parts.host.repairs.subscribe(), &wake);
-        let first_pass = on_change(parts.shared.status.subscribe(), &wake);
-        tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake), repairs, first_pass);
+    components.spawn(supervisor, slow("network-records"), body, async |components, wake| {
+        let repairs = on_change(components.host.repairs.subscribe(), &wake);
+        let first_pass = on_change(components.shared.status.subscribe(), &wake);
+        tokio::join!(
+            components.on_store(&wake),
+            on_change(components.shared.local.subscribe(), &wake),
+            repairs,
+            first_pass
+        );
     });
     let body = container_routes::Pass::new(Arc::clone(shared), Arc::clone(host));
-    parts.spawn(supervisor, quick("network-routes"), body, async |parts, wake| {
+    components.spawn(supervisor, fast("network-routes"), body, async |components, wake| {
         tokio::join!(
-            on_change(parts.host.container_routes.subscribe(), &wake),
-            on_change(parts.shared.status.subscribe(), &wake)
+            on_change(components.host.container_routes.subscribe(), &wake),
+            on_change(components.shared.status.subscribe(), &wake)
         );
     });
     let body = redirects::Pass::new(Arc::clone(shared), Arc::clone(redirector));
-    parts.spawn(supervisor, quick("network-redirects"), body, async |parts, wake| {
-        let responses = on_change(parts.shared.dns_responses.resolved.subscribe(), &wake);
-        let reconnections = on_change(parts.shared.status.subscribe(), &wake);
-        tokio::join!(on_change(parts.host.names.subscribe(), &wake), responses, reconnections);
+    components.spawn(supervisor, fast("network-redirects"), body, async |components, wake| {
+        let responses = on_change(components.shared.dns_responses.resolved.subscribe(), &wake);
+        let reconnections = on_change(components.shared.status.subscribe(), &wake);
+        tokio::join!(on_change(components.host.names.subscribe(), &wake), responses, reconnections);
     });
     let body = accept_rules::Pass::new(Arc::clone(shared), Arc::clone(host));
     let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));
-    parts.spawn(supervisor, spec, body, async |parts, wake| {
+    components.spawn(supervisor, spec, body, async |components, wake| {
         let deletions = on_events(Events::nftables, firewall::may_remove_accept_rule, || wake.notify());
-        tokio::join!(deletions, on_change(parts.shared.status.subscribe(), &wake));
+        tokio::join!(deletions, on_change(components.shared.status.subscribe(), &wake));
     });
     let body = paths::Pass::new(Arc::clone(shared), Arc::clone(host));
-    parts.spawn(supervisor, slow("network-paths"), body, async |parts, wake| {
-        let pings = on_change(parts.shared.options.pings.subscribe(), &wake);
-        tokio::join!(on_change(parts.host.peers.subscribe(), &wake), pings);
+    components.spawn(supervisor, slow("network-paths"), body, async |components, wake| {
+        let pings = on_change(components.shared.options.pings.subscribe(), &wake);
+        tokio::join!(on_change(components.host.peers.subscribe(), &wake), pings);
     });
     let body = pings::Pass::new(Arc::clone(shared), Arc::clone(host));
     let spec = LoopSpec::new("network-echoes", pings::INTERVAL).backoff(SLOW_BACKOFF);
-    parts.spawn(supervisor, spec, body, async |parts, wake| on_change(parts.host.peers.subscribe(), &wake).await);
-    parts.spawn(
+    components.spawn(supervisor, spec, body, async |components, wake| {
+        on_change(components.host.peers.subscribe(), &wake).await
+    });
+    components.spawn(
         supervisor,
         LoopSpec::new("network-forwarding", forwarding::INTERVAL).backoff(SLOW_BACKOFF),
         forwarding::Pass::new(Arc::clone(shared), Arc::clone(host)),
-        async |parts, wake| {
+        async |components, wake| {
             let changes = on_events(Events::ipv4_settings, |_, _| true, || wake.notify());
-            tokio::join!(changes, on_change(parts.shared.status.subscribe(), &wake));
+            tokio::join!(changes, on_change(components.shared.status.subscribe(), &wake));
         },
     );
 }
 
-impl Parts {
+impl Components {
     fn spawn<F>(
         &self,
         supervisor: &Supervisor,
         spec: LoopSpec,
         body: impl LoopBody,
-        waker: impl Fn(Parts, Wake) -> F + Send + 'static,
+        waker: impl Fn(Components, Wake) -> F + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let parts = self.clone();
-        supervisor.spawn_woken_loop(spec, body, move |wake| waker(parts.clone(), wake));
+        let components = self.clone();
+        supervisor.spawn_woken_loop(spec, body, move |wake| waker(components.clone(), wake));
     }
 
     /// Returns the result of a pass. A mesh problem also counts as a failure, so that the pass is retried soon.
@@ -159,7 +167,7 @@ impl Parts {
         }
     }
 
-    async fn wake_host(self, wake: Wake) {
+    async fn wake_main_loop(self, wake: Wake) {
         let [check_table, check_routes] = [&self.host.check_table, &self.host.check_routes].map(|flag| {
             || {
                 flag.store(true, Ordering::Relaxed);
@@ -236,14 +244,14 @@ mod tests {
     #[test]
     fn the_main_loop_fails_without_isolation_or_mesh_and_for_no_other_problem() {
         let node = TestNode::isolated();
-        let parts = Parts { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) };
+        let components = Components { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) };
         node.shared.report(NetworkProblem::MeshPeers, Some("no answer"));
-        assert_eq!(failure(parts.finish_pass(Ok(()))), None);
+        assert_eq!(failure(components.finish_pass(Ok(()))), None);
 
         node.shared.report(NetworkProblem::Mesh, Some("no device"));
-        assert_eq!(failure(parts.finish_pass(Ok(()))).as_deref(), Some("no device"));
+        assert_eq!(failure(components.finish_pass(Ok(()))).as_deref(), Some("no device"));
         assert_eq!(
-            failure(parts.finish_pass(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
+            failure(components.finish_pass(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
             Some("isolation_unavailable: cannot read the host's routes: refused")
         );
     }

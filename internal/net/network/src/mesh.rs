@@ -132,13 +132,13 @@ struct OpenDevice {
 
 impl OpenDevice {
     fn is_usable(&self, found: Option<&Link>, config: &MeshConfig) -> bool {
-        let has_its_interface = found.is_some_and(|link| link.index == self.index);
+        let is_same_interface = found.is_some_and(|link| link.index == self.index);
         // The first peer with an IPv6 address needs a socket of that family.
         let has_right_family = match &self.device {
             Device::Kernel(_) => true,
             Device::Userspace(device) => device.listen.ip() == config.listen,
         };
-        has_its_interface && has_right_family
+        is_same_interface && has_right_family
     }
 }
 

@@ -18,12 +18,12 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
 /// How many lost attempts mark the path to a peer as lossy, and how many keep it marked. A link that is merely busy
 /// loses fewer.
-const LOST_TO_BEGIN: usize = 5;
-const LOST_TO_CONTINUE: usize = 2;
+const LOST_TO_MARK_LOSSY: usize = 5;
+const LOST_TO_STAY_LOSSY: usize = 2;
 /// How many consecutive bursts mark a link as lossy, and how many clear it. A single burst may coincide with a brief
 /// outage.
-const BURSTS_TO_BEGIN: u32 = 2;
-const BURSTS_TO_END: u32 = 5;
+const BURSTS_TO_MARK_LOSSY: u32 = 2;
+const BURSTS_TO_CLEAR: u32 = 5;
 
 /// The state of this node's link according to the latest bursts. Pure.
 #[derive(Default)]
@@ -42,8 +42,11 @@ impl LinkQuality {
     /// Records the result of [`measure`]. A peer that responded to no attempt is ignored, because its firewall may drop
     /// them. A single lossy path does not show which end is at fault.
     pub(crate) fn record(&mut self, lost: &[usize]) {
-        let (threshold, needed) =
-            if self.is_lossy { (LOST_TO_CONTINUE, BURSTS_TO_END) } else { (LOST_TO_BEGIN, BURSTS_TO_BEGIN) };
+        let (threshold, needed) = if self.is_lossy {
+            (LOST_TO_STAY_LOSSY, BURSTS_TO_CLEAR)
+        } else {
+            (LOST_TO_MARK_LOSSY, BURSTS_TO_MARK_LOSSY)
+        };
         let measured = lost.iter().filter(|lost| **lost < ATTEMPTS);
         let lossy_paths = measured.clone().filter(|lost| **lost >= threshold).count();
         let seems_lossy = lossy_paths >= 2 && 2 * lossy_paths > measured.count();
@@ -109,6 +112,6 @@ mod tests {
             "nft 'table inet link { chain input { type filter hook input priority 0; \
              tcp flags syn tcp sport & 4 == 0 drop; }; }'",
         );
-        assert!((LOST_TO_BEGIN..ATTEMPTS).contains(&namespace.inside(lost)));
+        assert!((LOST_TO_MARK_LOSSY..ATTEMPTS).contains(&namespace.inside(lost)));
     }
 }

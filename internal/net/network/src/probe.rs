@@ -49,7 +49,7 @@ impl Pinger {
         let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
         // Ignore the route's MTU, so that an increased path MTU is detected.
         sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
-        let _optional = sockopt::set_socket_recv_buffer_size_force(&socket, 1 << 20);
+        let _best_effort = sockopt::set_socket_recv_buffer_size_force(&socket, 1 << 20);
         Ok(Pinger { socket, id: rand::random(), started: Instant::now() })
     }
 
@@ -61,15 +61,16 @@ impl Pinger {
         let sum: u32 = packet.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
         packet[2..4].copy_from_slice(&(!((sum % 0xffff) as u16)).to_be_bytes());
         packet.resize(usize::from(size) - IP_HEADER, 0);
-        let _lost = self.socket.send_to_with_flags(&packet, &SocketAddr::from((to, 0)).into(), libc::MSG_DONTWAIT);
+        let _best_effort =
+            self.socket.send_to_with_flags(&packet, &SocketAddr::from((to, 0)).into(), libc::MSG_DONTWAIT);
     }
 
     /// Returns the next response, or `None` once the deadline has passed.
-    fn receive(&self, until: Instant) -> Option<(Ipv4Addr, Path)> {
+    fn receive(&self, deadline: Instant) -> Option<(Ipv4Addr, Path)> {
         let mut packet = [0; MTU as usize];
         loop {
-            let left = until.checked_duration_since(Instant::now())?;
-            self.socket.set_read_timeout(Some(left.max(Duration::from_millis(1)))).ok()?;
+            let remaining = deadline.checked_duration_since(Instant::now())?;
+            self.socket.set_read_timeout(Some(remaining.max(Duration::from_millis(1)))).ok()?;
             let Ok(size) = (&self.socket).read(&mut packet) else { continue };
             let (header, echo) = packet.split_at(IP_HEADER);
             if size >= MIN_MTU.into() && echo[0] == ECHO_REPLY && echo[4..8] == self.id {
@@ -83,7 +84,7 @@ impl Pinger {
 
 /// Measures the paths to all peers concurrently, keyed by mesh address. Peers that do not respond are omitted.
 pub(crate) fn measure(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
-    let searches = search_all(peers.iter().map(|peer| (peer.address, known_mtu(peer.endpoint))).collect())?;
+    let searches = search_all(peers.iter().map(|peer| (peer.address, kernel_mtu(peer.endpoint))).collect())?;
     Ok(searches.into_iter().filter_map(|(address, search)| Some((address, search.best?))).collect())
 }
 
@@ -96,8 +97,8 @@ pub(crate) fn responding(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>>
 
 /// Attempts a TCP connection to a mesh address, on the only port that the accept rules open. The remote kernel responds
 /// even if nothing is listening.
-pub(crate) async fn responds_to_connect(address: Ipv4Addr, within: Duration) -> bool {
-    let attempt = tokio::time::timeout(within, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
+pub(crate) async fn responds_to_connect(address: Ipv4Addr, timeout: Duration) -> bool {
+    let attempt = tokio::time::timeout(timeout, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
     attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))
 }
 
@@ -107,7 +108,7 @@ pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
 }
 
 /// The path MTU search for one address. Pure.
-struct Search {
+struct MtuSearch {
     largest: u16,
     best: Option<Path>,
     /// The number of attempts so far. The count restarts at the first response, because the intermediate sizes are only
@@ -117,9 +118,9 @@ struct Search {
     has_lost_first: bool,
 }
 
-impl Search {
+impl MtuSearch {
     fn new(largest: u16) -> Self {
-        Search { largest, best: None, attempts: 0, has_lost_first: false }
+        MtuSearch { largest, best: None, attempts: 0, has_lost_first: false }
     }
 
     fn has_largest(&self) -> bool {
@@ -156,46 +157,46 @@ impl Search {
 }
 
 /// `largest` holds the largest size to try for each address.
-fn search_all(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, Search>> {
+fn search_all(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, MtuSearch>> {
     let pinger = Pinger::open()?;
-    let mut searches = BTreeMap::from_iter(largest.into_iter().map(|(address, size)| (address, Search::new(size))));
+    let mut searches = BTreeMap::from_iter(largest.into_iter().map(|(address, size)| (address, MtuSearch::new(size))));
     loop {
-        let mut awaited = BTreeSet::new();
+        let mut pending = BTreeSet::new();
         for (address, search) in &mut searches {
             for size in search.next_sizes() {
                 pinger.send(*address, size);
-                awaited.insert(*address);
+                pending.insert(*address);
             }
         }
-        if awaited.is_empty() {
+        if pending.is_empty() {
             return Ok(searches);
         }
-        let until = Instant::now() + PING_TIMEOUT;
-        while !awaited.is_empty() {
-            let Some((address, path)) = pinger.receive(until) else { break };
-            let Some(search) = searches.get_mut(&address).filter(|_| awaited.contains(&address)) else { continue };
+        let deadline = Instant::now() + PING_TIMEOUT;
+        while !pending.is_empty() {
+            let Some((address, path)) = pinger.receive(deadline) else { break };
+            let Some(search) = searches.get_mut(&address).filter(|_| pending.contains(&address)) else { continue };
             search.record(path);
             if search.has_largest() {
-                awaited.remove(&address);
+                pending.remove(&address);
             }
         }
     }
 }
 
 /// Returns the tunnel MTU, based on the kernel's path MTU for an endpoint.
-fn known_mtu(endpoint: SocketAddr) -> u16 {
+fn kernel_mtu(endpoint: SocketAddr) -> u16 {
     let path_mtu = || -> io::Result<u32> {
         let socket = UdpSocket::from(Socket::new(Domain::for_address(endpoint), Type::DGRAM, None)?);
         socket.connect(endpoint)?;
         Ok(if endpoint.is_ipv4() { sockopt::ip_mtu(&socket)? } else { sockopt::ipv6_mtu(&socket)? })
     };
-    let known = path_mtu().ok().and_then(|mtu| u16::try_from(mtu).ok());
-    known.map_or(MTU, |mtu| mtu.saturating_sub(OVERHEAD).clamp(MIN_MTU, MTU))
+    let reported = path_mtu().ok().and_then(|mtu| u16::try_from(mtu).ok());
+    reported.map_or(MTU, |mtu| mtu.saturating_sub(OVERHEAD).clamp(MIN_MTU, MTU))
 }
 
 /// Returns the round-trip throughput in bits per second. This is a lower bound, because pings benefit from none of
 /// TCP's offloads.
-pub(crate) fn speed(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
+pub(crate) fn measure_throughput(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
     let pinger = Pinger::open()?;
     (0..MAX_IN_FLIGHT).for_each(|_| pinger.send(address, mtu));
     let mut bits = 0;
@@ -213,7 +214,7 @@ mod tests {
     /// Returns the discovered MTU and the number of pings, for a path with the MTU `carried` that loses the attempts in
     /// `lost`.
     fn search(carried: u16, lost: &[usize]) -> (Option<u16>, usize) {
-        let (mut search, mut pings) = (Search::new(MTU), 0);
+        let (mut search, mut pings) = (MtuSearch::new(MTU), 0);
         for attempt in 1..100 {
             for mtu in search.next_sizes() {
                 pings += 1;

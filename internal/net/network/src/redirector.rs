@@ -15,7 +15,7 @@ use crate::dns::table::NameTable;
 use crate::error::HelperError;
 use crate::firewall::container::ContainerRules;
 use crate::helper::{Request, Task};
-use crate::local::Run;
+use crate::local::ContainerInstance;
 use crate::redirects::{ResolvedAddresses, file, lost_addresses};
 use crate::shared::Shared;
 
@@ -38,10 +38,10 @@ struct State {
     /// The addresses affected by recent recoveries, and the time of the latest recovery.
     recheck: Option<(BTreeSet<Ipv4Net>, Instant)>,
     /// For each container, the address ranges whose idle connections must still be probed.
-    in_doubt: BTreeMap<Run, BTreeSet<Ipv4Net>>,
+    to_probe: BTreeMap<ContainerInstance, BTreeSet<Ipv4Net>>,
     /// The contents of the state file; `None` if it had none at startup.
     saved: Option<ResolvedAddresses>,
-    applied: BTreeMap<Run, ContainerRules>,
+    applied: BTreeMap<ContainerInstance, ContainerRules>,
     reconnections: u64,
 }
 
@@ -49,15 +49,15 @@ impl State {
     /// Returns the address ranges whose connections may be half-open. These are the ranges of nodes that have
     /// recovered, which may have rebooted too quickly to count as lost. If this node has recovered, all ranges are
     /// returned, because the other nodes may have reset their ends.
-    fn recovered(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
-        let mut recovered =
+    fn recovered_ranges(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
+        let mut recovered_ranges =
             &std::mem::replace(&mut self.suspect_or_lost, names.suspect_or_lost.clone()) - &names.suspect_or_lost;
         if std::mem::replace(&mut self.recovered_at, names.recovered_at) != names.recovered_at
             && names.recovered_at.is_some()
         {
-            recovered.extend(&names.inside);
+            recovered_ranges.extend(&names.cluster_ranges);
         }
-        if recovered.is_empty() {
+        if recovered_ranges.is_empty() {
             return self
                 .recheck
                 .take_if(|(_, at)| at.elapsed() >= RECHECK_DELAY)
@@ -65,36 +65,37 @@ impl State {
                 .unwrap_or_default();
         }
         let earlier = self.recheck.take().map(|(all, _)| all).unwrap_or_default();
-        self.recheck = Some((&earlier | &recovered, Instant::now()));
-        recovered
+        self.recheck = Some((&earlier | &recovered_ranges, Instant::now()));
+        recovered_ranges
     }
 
     /// Returns the desired rules that still need to be applied.
     fn pending(
         &mut self,
-        mut wanted: BTreeMap<Run, ContainerRules>,
+        mut desired: BTreeMap<ContainerInstance, ContainerRules>,
         names: &NameTable,
-    ) -> BTreeMap<Run, ContainerRules> {
-        let recovered = self.recovered(names);
-        self.in_doubt.retain(|run, _| wanted.contains_key(run));
-        self.applied.retain(|run, _| wanted.contains_key(run));
-        wanted.retain(|run, rules| {
-            let before = self.applied.get(run);
+    ) -> BTreeMap<ContainerInstance, ContainerRules> {
+        let recovered_ranges = self.recovered_ranges(names);
+        self.to_probe.retain(|instance, _| desired.contains_key(instance));
+        self.applied.retain(|instance, _| desired.contains_key(instance));
+        desired.retain(|instance, rules| {
+            let previous = self.applied.get(instance);
             // Probe each lost range only once, because probing takes half a second.
-            let newly_lost = rules.lost.iter().filter(|range| before.is_none_or(|before| !before.lost.contains(range)));
-            let in_doubt = self.in_doubt.entry(run.clone()).or_default();
-            in_doubt.extend(newly_lost.chain(&recovered));
-            rules.in_doubt.clone_from(in_doubt);
-            before != Some(rules)
+            let newly_lost =
+                rules.lost.iter().filter(|range| previous.is_none_or(|previous| !previous.lost.contains(range)));
+            let to_probe = self.to_probe.entry(instance.clone()).or_default();
+            to_probe.extend(newly_lost.chain(&recovered_ranges));
+            rules.in_doubt.clone_from(to_probe);
+            previous != Some(rules)
         });
         // Until the helper confirms the change, it is unknown whether the old or the new rules apply.
-        self.applied.retain(|run, _| !wanted.contains_key(run));
-        wanted
+        self.applied.retain(|instance, _| !desired.contains_key(instance));
+        desired
     }
 
-    fn record_applied(&mut self, run: Run, rules: ContainerRules) {
-        self.in_doubt.remove(&run);
-        self.applied.insert(run, ContainerRules { in_doubt: BTreeSet::new(), ..rules });
+    fn record_applied(&mut self, instance: ContainerInstance, rules: ContainerRules) {
+        self.to_probe.remove(&instance);
+        self.applied.insert(instance, ContainerRules { in_doubt: BTreeSet::new(), ..rules });
     }
 }
 
@@ -125,21 +126,29 @@ impl Redirector {
             resolved.retain(|container| containers.contains(container))
         });
         let resolved = resolved.borrow().clone();
-        let rules = names.running.iter().filter_map(|(run, client)| {
-            let (own, gateway) = client.resolver_route?;
+        let rules = names.running.iter().filter_map(|(instance, client)| {
+            let (address, gateway) = client.resolver_route?;
             let redirects = resolved.redirects(client);
-            let earlier = state.applied.get(run).into_iter().flat_map(ContainerRules::targets);
+            let earlier = state.applied.get(instance).into_iter().flat_map(ContainerRules::targets);
             let lost = lost_addresses(&names, client, redirects.keys().copied().chain(earlier));
-            let inside = names.inside.clone();
-            let has_one_address = client.addresses == [own];
+            let cluster_ranges = names.cluster_ranges.clone();
+            let has_one_address = client.addresses == [address];
             Some((
-                run.clone(),
-                ContainerRules { own, gateway, has_one_address, redirects, lost, in_doubt: BTreeSet::new(), inside },
+                instance.clone(),
+                ContainerRules {
+                    own: address,
+                    gateway,
+                    has_one_address,
+                    redirects,
+                    lost,
+                    in_doubt: BTreeSet::new(),
+                    inside: cluster_ranges,
+                },
             ))
         });
-        let wanted = rules.collect();
+        let desired = rules.collect();
         self.save(&mut state, resolved);
-        self.set_all(&mut state, wanted, &names).await
+        self.set_all(&mut state, desired, &names).await
     }
 
     /// Saves the resolved addresses. A write failure must not block the redirects; the write is retried on the next
@@ -158,31 +167,31 @@ impl Redirector {
     async fn set_all(
         &self,
         state: &mut State,
-        wanted: BTreeMap<Run, ContainerRules>,
+        desired: BTreeMap<ContainerInstance, ContainerRules>,
         names: &NameTable,
     ) -> Result<(), HelperError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let published = &self.shared.dns_responses.redirects;
-        published.send_modify(|all| all.retain(|id, _| wanted.keys().any(|run| run.container == *id)));
+        published.send_modify(|all| all.retain(|id, _| desired.keys().any(|instance| instance.container == *id)));
         // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         if std::mem::replace(&mut state.reconnections, reconnections) != reconnections {
             state.applied.clear();
         }
-        let pending = state.pending(wanted, names);
+        let pending = state.pending(desired, names);
         let helper = &self.shared.helper;
         let cluster_id = &cluster.cluster_id;
-        let set = |(run, rules): (Run, ContainerRules)| async move {
-            let request = Request::in_run(cluster_id, &run, Task::SetRules(rules.clone()));
-            helper.call(request).await.map(|_| (run, rules))
+        let set = |(instance, rules): (ContainerInstance, ContainerRules)| async move {
+            let request = Request::in_instance(cluster_id, &instance, Task::SetRules(rules.clone()));
+            helper.call(request).await.map(|_| (instance, rules))
         };
         let mut responses = stream::iter(pending).map(set).buffer_unordered(MAX_CONCURRENCY);
         let mut result = Ok(());
         while let Some(response) = responses.next().await {
             match response {
-                Ok((run, rules)) => {
-                    published.send_modify(|all| all.extend([(run.container.clone(), rules.redirects.clone())]));
-                    state.record_applied(run, rules);
+                Ok((instance, rules)) => {
+                    published.send_modify(|all| all.extend([(instance.container.clone(), rules.redirects.clone())]));
+                    state.record_applied(instance, rules);
                 }
                 Err(reason) => result = result.and(Err(reason)),
             }
@@ -199,14 +208,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn recovered_node_checks_all_its_connections_and_rechecks_them_later() {
-        let (mut state, inside) = (State::default(), vec!["10.244.0.0/16".parse().unwrap()]);
+        let (mut state, cluster_ranges) = (State::default(), vec!["10.244.0.0/16".parse().unwrap()]);
         let mut checks = Vec::new();
         for (seconds, recovered_at) in
             [(0, None), (0, Some(1)), (9, Some(1)), (1, Some(1)), (60, Some(1)), (0, Some(2))]
         {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             checks.push(
-                state.recovered(&NameTable { recovered_at, inside: inside.clone(), ..NameTable::default() }).len(),
+                state
+                    .recovered_ranges(&NameTable {
+                        recovered_at,
+                        cluster_ranges: cluster_ranges.clone(),
+                        ..NameTable::default()
+                    })
+                    .len(),
             );
         }
         assert_eq!(checks, [0, 1, 0, 1, 0, 1]);
@@ -218,25 +233,27 @@ mod tests {
         let none = BTreeSet::new();
         let mut state = State::default();
         let mut pass = |lost: &BTreeSet<Ipv4Net>, suspect_or_lost: &BTreeSet<Ipv4Net>, failing: &str| {
-            let (own, (redirects, in_doubt, inside)) = (Ipv4Addr::LOCALHOST, Default::default());
+            let (address, (redirects, to_probe, cluster_ranges)) = (Ipv4Addr::LOCALHOST, Default::default());
             let rules = ContainerRules {
-                own,
-                gateway: own,
+                own: address,
+                gateway: address,
                 has_one_address: true,
                 redirects,
                 lost: lost.clone(),
-                in_doubt,
-                inside,
+                in_doubt: to_probe,
+                inside: cluster_ranges,
             };
-            let run = |id: &str| Run { container: id.to_owned(), started_at_ms: 0, namespace: String::new() };
-            let wanted = ["a", "b"].map(|id| (run(id), rules.clone()));
+            let instance =
+                |id: &str| ContainerInstance { container: id.to_owned(), started_at_ms: 0, namespace: String::new() };
+            let desired = ["a", "b"].map(|id| (instance(id), rules.clone()));
             let mut checking = String::new();
-            for (run, rules) in state
-                .pending(wanted.into(), &NameTable { suspect_or_lost: suspect_or_lost.clone(), ..NameTable::default() })
-            {
-                checking += if rules.in_doubt.is_empty() { "" } else { &run.container };
-                if run.container != failing {
-                    state.record_applied(run, rules);
+            for (instance, rules) in state.pending(
+                desired.into(),
+                &NameTable { suspect_or_lost: suspect_or_lost.clone(), ..NameTable::default() },
+            ) {
+                checking += if rules.in_doubt.is_empty() { "" } else { &instance.container };
+                if instance.container != failing {
+                    state.record_applied(instance, rules);
                 }
             }
             checking

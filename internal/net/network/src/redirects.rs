@@ -57,10 +57,10 @@ impl Resolution {
             return None;
         }
         // Prefer the replica's replacement, so that a client of three replicas still has three after a rollout.
-        let successor = targets.iter().find(|target| self.refers_to(target));
+        let replacement = targets.iter().find(|target| self.refers_to(target));
         let by_address = || targets.get((u32::from(address) as usize).checked_rem(targets.len())?);
         let substitute = if self.is_of_one { None } else { by_address() };
-        match successor.or(substitute) {
+        match replacement.or(substitute) {
             Some(target) => Some(Redirect::To(target.address)),
             // A replica on a node that is merely unresponsive is removed from DNS, but may still respond.
             None => client.reverse(address).filter(|owner| !self.refers_to(owner)).map(|_| Redirect::Nowhere),
@@ -77,19 +77,21 @@ impl ResolvedAddresses {
         }
         let mut is_new = false;
         for target in targets.iter().filter(|target| !client.addresses.contains(&target.address)) {
-            let known = self.0.get(&client.container).and_then(|resolved| resolved.get(&target.address));
-            let known = known.filter(|known| known.refers_to(target));
-            let was_of_one = known.is_some_and(|known| known.is_of_one);
-            let is_of_one = was_of_one || target.is_replica_name || client.is_replica_of(target.service);
-            let name_resolves = known.is_some_and(|known| known.name == name || client.resolve(&known.name).is_some());
-            if name_resolves && was_of_one == is_of_one {
+            let previous = self.0.get(&client.container).and_then(|resolved| resolved.get(&target.address));
+            let previous = previous.filter(|previous| previous.refers_to(target));
+            let was_pinned = previous.is_some_and(|previous| previous.is_of_one);
+            let is_pinned = was_pinned || target.is_replica_name || client.is_replica_of(target.service);
+            let name_resolves =
+                previous.is_some_and(|previous| previous.name == name || client.resolve(&previous.name).is_some());
+            if name_resolves && was_pinned == is_pinned {
                 continue;
             }
-            let all = self.0.entry(client.container.clone()).or_default();
-            if all.len() < MAX_TRACKED_ADDRESSES || all.contains_key(&target.address) {
+            let entries = self.0.entry(client.container.clone()).or_default();
+            if entries.len() < MAX_TRACKED_ADDRESSES || entries.contains_key(&target.address) {
                 let service = target.service.name.clone();
                 let index = target.replica.index.clone();
-                all.insert(target.address, Resolution { name: name.to_owned(), service, index, is_of_one });
+                entries
+                    .insert(target.address, Resolution { name: name.to_owned(), service, index, is_of_one: is_pinned });
                 is_new = true;
             }
         }

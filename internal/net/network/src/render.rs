@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
 use jaco_state::View;
-use jaco_types::ranges::{is_part_of, overlap};
+use jaco_types::ranges::{is_strict_subnet, overlap};
 use jaco_types::{
     AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, PortRoute, ReplicaDesired,
     ReplicaObserved, Stored, Subnet,
@@ -20,7 +20,7 @@ use crate::addresses::is_member;
 use crate::dns::table::NameTable;
 use crate::firewall::{Bridge, KernelPort, Policy};
 use crate::helper::ContainerRoutes;
-use crate::local::{Local, LocalContainer, Run, ipv4};
+use crate::local::{ContainerInstance, LocalContainer, LocalState, ipv4};
 use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
 pub(crate) use zones::Zones;
@@ -38,7 +38,7 @@ pub(crate) struct DesiredNetwork {
     pub(crate) unreachable: Vec<Ipv4Net>,
     pub(crate) names: NameTable,
     /// The routes of each running container that has multiple networks.
-    pub(crate) container_routes: BTreeMap<Run, ContainerRoutes>,
+    pub(crate) container_routes: BTreeMap<ContainerInstance, ContainerRoutes>,
 }
 
 /// `zones` caches work between calls, and does not affect the result.
@@ -47,29 +47,30 @@ pub(crate) fn render(
     cluster: &ClusterMeta,
     node: NodeId,
     dns_port: u16,
-    local: &Local,
+    local: &LocalState,
     zones: &mut Zones,
 ) -> DesiredNetwork {
     let input = Input::read(view, cluster, node, local);
     let bridges = input.scopes.iter().map(|(scope, subnets)| {
         let remote_subnets = subnets.remote.iter().map(Ipv4Net::network).collect();
-        (scope.bridge_name(), Bridge { comment: scope.to_string(), internal: subnets.own.internal, remote_subnets })
+        (scope.bridge_name(), Bridge { comment: scope.to_string(), internal: subnets.local.internal, remote_subnets })
     });
     let policy = Policy {
-        resets_unknown: false,
-        inside: input.inside(),
+        resets_untracked: false,
+        cluster_ranges: input.cluster_ranges(),
         mesh: cluster.mesh_cidr,
         dns_port,
         bridges: bridges.collect(),
         ports: input.kernel_ports(),
         sandboxes: crate::sandboxes::policy(view),
     };
-    let routes =
-        local.containers().filter_map(|container| Some((container.run.clone()?, input.container_routes(container)?)));
+    let routes = local
+        .containers()
+        .filter_map(|container| Some((container.instance.clone()?, input.container_routes(container)?)));
     DesiredNetwork {
         mesh: input.mesh(),
         unreachable: [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied()).collect(),
-        names: names::render(&input, &policy.inside, zones),
+        names: names::render(&input, &policy.cluster_ranges, zones),
         container_routes: routes.collect(),
         policy,
     }
@@ -77,13 +78,13 @@ pub(crate) fn render(
 
 /// The subnets of a network that has a bridge on this node.
 struct ScopeSubnets<'a> {
-    own: &'a Subnet,
+    local: &'a Subnet,
     remote: Vec<Ipv4Net>,
 }
 
 impl ScopeSubnets<'_> {
     fn contains(&self, address: Ipv4Addr) -> bool {
-        self.own.cidr.contains(&address) || self.remote.iter().any(|subnet| subnet.contains(&address))
+        self.local.cidr.contains(&address) || self.remote.iter().any(|subnet| subnet.contains(&address))
     }
 }
 
@@ -91,20 +92,20 @@ struct Input<'a> {
     view: &'a View,
     cluster: &'a ClusterMeta,
     node: NodeId,
-    local: &'a Local,
+    local: &'a LocalState,
     scopes: BTreeMap<&'a NetworkScope, ScopeSubnets<'a>>,
     /// The static subnets from compose files, each with the node that serves it.
     fixed: BTreeMap<Ipv4Net, NodeId>,
 }
 
 impl<'a> Input<'a> {
-    fn read(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local: &'a Local) -> Self {
+    fn read(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local: &'a LocalState) -> Self {
         let subnets = view.list::<Subnet>().filter(|subnet| is_member(view, subnet.node));
         let (in_pool, mut fixed): (Vec<_>, Vec<_>) =
             subnets.partition(|subnet| cluster.ipam_pool.contains(&subnet.cidr));
         let own = view.on_node::<Subnet>(node);
         let mut scopes: BTreeMap<_, _> =
-            own.map(|own| (&own.scope, ScopeSubnets { own, remote: Vec::new() })).collect();
+            own.map(|own| (&own.scope, ScopeSubnets { local: own, remote: Vec::new() })).collect();
         for subnet in in_pool.iter().filter(|subnet| subnet.node != node) {
             if let Some(scope) = scopes.get_mut(&subnet.scope) {
                 scope.remote.push(subnet.cidr);
@@ -120,29 +121,32 @@ impl<'a> Input<'a> {
     }
 
     /// Returns the ranges that the firewall protects, excluding any of the host's networks inside the pool.
-    fn inside(&self) -> Vec<Ipv4Net> {
+    fn cluster_ranges(&self) -> Vec<Ipv4Net> {
         let holes: Vec<Ipv4Net> = self.holes().collect();
-        let mut inside = [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
-        inside.extend(self.fixed.keys());
-        Ipv4Net::aggregate(&inside)
+        let mut cluster_ranges =
+            [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
+        cluster_ranges.extend(self.fixed.keys());
+        Ipv4Net::aggregate(&cluster_ranges)
     }
 
     /// Returns the parts of the cluster's ranges that this host routes elsewhere.
     fn holes(&self) -> impl Iterator<Item = Ipv4Net> {
         let routes = self.local.host_routes.iter().copied();
-        routes.filter(|route| is_part_of(*route, self.cluster.ipam_pool) || is_part_of(*route, self.cluster.mesh_cidr))
+        routes.filter(|route| {
+            is_strict_subnet(*route, self.cluster.ipam_pool) || is_strict_subnet(*route, self.cluster.mesh_cidr)
+        })
     }
 
     fn mesh(&self) -> Option<MeshConfig> {
-        let own = self.view.on_node::<MeshPeer>(self.node).next()?;
-        let others = self.view.list::<MeshPeer>().filter(|peer| peer.node != self.node);
-        let peers: Vec<Peer> = others.filter_map(|peer| self.peer(peer)).collect();
+        let local = self.view.on_node::<MeshPeer>(self.node).next()?;
+        let peer_records = self.view.list::<MeshPeer>().filter(|peer| peer.node != self.node);
+        let peers: Vec<Peer> = peer_records.filter_map(|peer| self.peer(peer)).collect();
         if peers.is_empty() {
             return None;
         }
         let has_ipv6 = peers.iter().any(|peer| peer.endpoint.is_ipv6());
         let listen = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-        Some(MeshConfig { address: own.address, listen, peers })
+        Some(MeshConfig { address: local.address, listen, peers })
     }
 
     fn peer(&self, record: &MeshPeer) -> Option<Peer> {
@@ -151,11 +155,12 @@ impl<'a> Input<'a> {
         let mut ranges: BTreeSet<Ipv4Net> = self.view.on_node::<AddressBlock>(node).map(|block| block.cidr).collect();
         // A subnet from an older version may be outside any block until its node replaces it.
         let subnets = self.view.on_node::<Subnet>(node).map(|subnet| subnet.cidr);
-        let is_in_no_block =
-            |cidr: &Ipv4Net| self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::around(*cidr));
-        let single: Vec<Ipv4Net> =
+        let is_in_no_block = |cidr: &Ipv4Net| {
+            self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::containing(*cidr))
+        };
+        let extra_subnets: Vec<Ipv4Net> =
             subnets.filter(|cidr| is_in_no_block(cidr) || self.fixed.get(cidr) == Some(&node)).collect();
-        ranges.extend(single.into_iter().chain([record.address.into()]));
+        ranges.extend(extra_subnets.into_iter().chain([record.address.into()]));
         // The host's own networks take precedence, even while the other node still has a subnet in one of them.
         ranges.retain(|range| !self.holes().any(|hole| hole.contains(range)));
         let mtu = self.local.mtus.get(&node).copied().unwrap_or(MTU);
@@ -170,16 +175,16 @@ impl<'a> Input<'a> {
     }
 
     fn kernel_ports(&self) -> Vec<KernelPort> {
-        let wants_kernel = |port: &&PortRoute| {
+        let uses_kernel_forwarding = |port: &&PortRoute| {
             let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
             // A rule would steal the port from the process that is using it.
             let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port))
                 || jaco_types::is_ingress_port(port.protocol, port.host_port);
             service.is_some_and(|service| service.keep_client_address) && !is_taken
         };
-        let ports = self.view.list::<PortRoute>().filter(wants_kernel).map(|port| {
-            let here = self.view.on_node::<ReplicaDesired>(self.node);
-            let targets = here
+        let ports = self.view.list::<PortRoute>().filter(uses_kernel_forwarding).map(|port| {
+            let local_replicas = self.view.on_node::<ReplicaDesired>(self.node);
+            let targets = local_replicas
                 .filter(|replica| replica.deployment == port.deployment && replica.service == port.service)
                 .filter_map(|replica| {
                     let observed = self
@@ -208,7 +213,7 @@ impl<'a> Input<'a> {
         let routes = spec.networks_of(service).into_iter().filter_map(|network| {
             let subnets = self.scopes.get(&network.scope)?;
             let address = (*container.addresses.get(&network.scope.engine_name())?)?;
-            subnets.own.cidr.contains(&address).then(|| (subnets.own.gateway(), subnets.remote.clone()))
+            subnets.local.cidr.contains(&address).then(|| (subnets.local.gateway(), subnets.remote.clone()))
         });
         Some(routes.collect())
     }

@@ -47,20 +47,20 @@ pub(crate) fn policy(view: &View) -> SandboxPolicy {
 /// Drops the egress policies whose keys collide, so that their bridge gets no rules at all. A key is short enough for a
 /// deployer to brute-force a collision.
 fn without_key_collisions(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
-    let mut users = BTreeMap::<[u8; 4], usize>::new();
+    let mut key_counts = BTreeMap::<[u8; 4], usize>::new();
     // Include the default policy, because any sandbox can be requested without network access.
     for egress in egresses.union(&BTreeSet::from([Egress::default()])) {
-        *users.entry(egress.key()).or_default() += 1;
+        *key_counts.entry(egress.key()).or_default() += 1;
     }
-    egresses.retain(|egress| users.get(&egress.key()) == Some(&1));
+    egresses.retain(|egress| key_counts.get(&egress.key()) == Some(&1));
     egresses
 }
 
 fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
     let mut addresses = BTreeSet::new();
     for node in view.list::<Node>() {
-        let own = [&node.address, &node.grpc_address, &node.cluster_address].map(String::as_str);
-        let texts = own.into_iter().chain(node.public_names.iter().map(PublicName::as_str));
+        let endpoints = [&node.address, &node.grpc_address, &node.cluster_address].map(String::as_str);
+        let texts = endpoints.into_iter().chain(node.public_names.iter().map(PublicName::as_str));
         addresses.extend(
             texts.filter_map(|text| text.parse().ok().or_else(|| Some(*text.parse::<SocketAddrV4>().ok()?.ip()))),
         );
@@ -71,7 +71,7 @@ fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
 
 /// Lists the sandbox networks, and registers them with the resolver.
 pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<Network>, SandboxError> {
-    let networks = shared.options.engine.networks(label::SANDBOXES_OF, &cluster.cluster_id).await?;
+    let networks = shared.options.engine.networks(label::SANDBOX_CLUSTER_ID, &cluster.cluster_id).await?;
     shared
         .set_local(|local| &mut local.sandbox_subnets, networks.iter().filter_map(|network| network.subnet).collect());
     Ok(networks)
@@ -95,33 +95,33 @@ pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Res
 
 async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str) -> Result<Ipv4Addr, SandboxError> {
     let engine = &shared.options.engine;
-    let mut taken = host_routes(cluster).map_err(SandboxError::Routes)?;
-    taken.extend(engine.all_networks().await?.iter().filter_map(|network| network.subnet));
-    taken.extend(view.list::<jaco_types::Subnet>().map(|subnet| subnet.cidr));
-    taken.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
-    let subnet = free_subnet(&taken).ok_or(SandboxError::NoFreeRange)?;
+    let mut used = host_routes(cluster).map_err(SandboxError::Routes)?;
+    used.extend(engine.all_networks().await?.iter().filter_map(|network| network.subnet));
+    used.extend(view.list::<jaco_types::Subnet>().map(|subnet| subnet.cidr));
+    used.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
+    let subnet = free_subnet(&used).ok_or(SandboxError::NoFreeRange)?;
     let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
     // With `enable_icc` off, Docker enables bridge filtering and isolates the sandboxes from each other even without
     // JACO's table.
     let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
-    let labels = BTreeMap::from([(label::SANDBOXES_OF.to_owned(), cluster.cluster_id.clone())]);
+    let labels = BTreeMap::from([(label::SANDBOX_CLUSTER_ID.to_owned(), cluster.cluster_id.clone())]);
     let gateway = ranges::first_host(subnet);
     engine.create_network(NewNetwork { name: name.to_owned(), labels, options, subnet, gateway }).await?;
     list(shared, cluster).await?;
     Ok(gateway)
 }
 
-fn free_subnet(taken: &[Ipv4Net]) -> Option<Ipv4Net> {
+fn free_subnet(used: &[Ipv4Net]) -> Option<Ipv4Net> {
     let mut subnets = RANGES.iter().flat_map(|range| range.subnets(PREFIX)).flatten();
-    subnets.find(|subnet| !taken.iter().any(|other| ranges::overlap(*subnet, *other)))
+    subnets.find(|subnet| !used.iter().any(|other| ranges::overlap(*subnet, *other)))
 }
 
-/// Removes the networks that have no containers, except those for the egress policies in `kept`.
-pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<Egress>) -> Result<(), SandboxError> {
+/// Removes the networks that have no containers, except those for the egress policies in `keep`.
+pub(crate) async fn remove_unused(shared: &Shared, view: &View, keep: &BTreeSet<Egress>) -> Result<(), SandboxError> {
     let Some(cluster) = view.cluster() else { return Ok(()) };
     let engine = &shared.options.engine;
     for network in list(shared, cluster).await? {
-        let is_kept = kept.iter().any(|egress| sandbox_bridge(egress.key()) == network.name);
+        let is_kept = keep.iter().any(|egress| sandbox_bridge(egress.key()) == network.name);
         if is_kept {
             continue;
         }
@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn subnet_avoids_all_host_routes() {
-        let free = |taken: &[&str]| {
-            free_subnet(&Vec::from_iter(taken.iter().map(|range| range.parse().unwrap()))).map(|free| free.to_string())
+        let free = |used: &[&str]| {
+            free_subnet(&Vec::from_iter(used.iter().map(|range| range.parse().unwrap()))).map(|free| free.to_string())
         };
         assert_eq!(free(&["10.242.0.0/22", "10.242.5.9/32"]).unwrap(), "10.242.8.0/22");
         assert_eq!(free(&["10.0.0.0/8"]).unwrap(), "172.31.128.0/22");

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::dns::server::DnsSockets;
 use crate::dns::tracker::ResponseTracker;
 use crate::helper::Helper;
-use crate::local::Local;
+use crate::local::LocalState;
 
 /// The dependencies and settings of a node's networking.
 pub struct Options {
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) helper: Helper,
     pub(crate) dns_responses: ResponseTracker,
-    pub(crate) local: watch::Sender<Local>,
+    pub(crate) local: watch::Sender<LocalState>,
     pub(crate) status: watch::Sender<Option<NetworkStatus>>,
 }
 
@@ -67,7 +67,7 @@ impl Shared {
     }
 
     /// Updates one field of the local state. The control loops are woken only if the value changed.
-    pub(crate) fn set_local<T: PartialEq>(&self, field: impl FnOnce(&mut Local) -> &mut T, value: T) {
+    pub(crate) fn set_local<T: PartialEq>(&self, field: impl FnOnce(&mut LocalState) -> &mut T, value: T) {
         self.local.send_if_modified(|local| replace(field(local), value));
     }
 
@@ -87,8 +87,8 @@ impl Shared {
 }
 
 /// Sets a value, and returns whether it changed.
-pub(crate) fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
-    std::mem::replace(place, value) != *place
+pub(crate) fn replace<T: PartialEq>(target: &mut T, value: T) -> bool {
+    std::mem::replace(target, value) != *target
 }
 
 #[cfg(test)]

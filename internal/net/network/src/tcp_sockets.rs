@@ -41,7 +41,7 @@ pub(crate) fn list() -> io::Result<Vec<TcpSocket>> {
 
 fn read_socket(line: &str) -> Option<TcpSocket> {
     let mut columns = line.split_whitespace().skip(1);
-    let ((address, port), (remote, remote_port)) = (read_end(columns.next()?)?, read_end(columns.next()?)?);
+    let ((address, port), (remote, remote_port)) = (read_endpoint(columns.next()?)?, read_endpoint(columns.next()?)?);
     let state = match columns.next()? {
         "01" => State::Established,
         "03" => State::SynReceived,
@@ -52,7 +52,7 @@ fn read_socket(line: &str) -> Option<TcpSocket> {
     Some(TcpSocket { address, port, remote: remote.map(|remote| SocketAddrV4::new(remote, remote_port)), state })
 }
 
-fn read_end(text: &str) -> Option<(Option<Ipv4Addr>, u16)> {
+fn read_endpoint(text: &str) -> Option<(Option<Ipv4Addr>, u16)> {
     let (address, port) = text.split_once(':')?;
     // The kernel prints each four bytes of an address as a number in native byte order.
     let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);

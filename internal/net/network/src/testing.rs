@@ -13,7 +13,7 @@ use jaco_types::*;
 
 use crate::addresses::Addresses;
 use crate::bridges::replica_networks;
-use crate::local::{Local, LocalContainer};
+use crate::local::{LocalContainer, LocalState};
 use crate::render::{DesiredNetwork, Zones, render};
 use crate::{DnsSockets, Options};
 
@@ -141,7 +141,7 @@ impl TestCluster {
     }
 
     /// Renders the desired network configuration of node 1.
-    pub(crate) fn world(&self, local: &Local) -> DesiredNetwork {
+    pub(crate) fn world(&self, local: &LocalState) -> DesiredNetwork {
         let view = self.view();
         render(&view, view.cluster().unwrap(), NodeId(1), 653, local, &mut Zones::default())
     }

@@ -53,7 +53,7 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
 
     let containers = Vec::from_iter(words);
     let mut paused = Vec::new();
-    let mut was_disturbed = false;
+    let mut was_interfered_with = false;
     let result = pause_all(socket, &containers, deadline, &mut paused).and_then(|outcome| {
         if outcome == Outcome::TimedOut {
             return Ok(outcome);
@@ -65,18 +65,18 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
         }
         // Try again to pause the containers that had exited or were already paused. This succeeds only for a container
         // that ran in the meantime.
-        let count = paused.len();
-        let others = Vec::from_iter(containers.iter().copied().filter(|container| !paused.contains(container)));
-        let outcome = pause_all(socket, &others, deadline, &mut paused)?;
-        was_disturbed = paused.len() > count;
+        let paused_before = paused.len();
+        let skipped = Vec::from_iter(containers.iter().copied().filter(|container| !paused.contains(container)));
+        let outcome = pause_all(socket, &skipped, deadline, &mut paused)?;
+        was_interfered_with = paused.len() > paused_before;
         Ok(outcome)
     });
     for container in paused.into_iter().rev() {
-        was_disturbed |= !thaw(socket, container);
+        was_interfered_with |= !thaw(socket, container);
     }
     match result {
         Ok(Outcome::TimedOut) => writeln!(output, "late"),
-        Ok(Outcome::InTime) if was_disturbed => {
+        Ok(Outcome::InTime) if was_interfered_with => {
             writeln!(output, "failed: another process stopped or unpaused one of the containers")
         }
         Ok(Outcome::InTime) => writeln!(output, "thawed"),
@@ -92,9 +92,9 @@ fn pause_all<'a>(
     deadline: Instant,
     paused: &mut Vec<&'a str>,
 ) -> io::Result<Outcome> {
-    let count = paused.len();
+    let paused_before = paused.len();
     let outcome = pause_each(socket, containers, deadline, paused);
-    if paused.len() > count {
+    if paused.len() > paused_before {
         starting_commands::abort(paused);
     }
     outcome

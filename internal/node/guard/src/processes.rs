@@ -24,8 +24,8 @@ impl ControlGroups {
         let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
         let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         pids.filter_map(|pid| {
-            let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-            let container = containers.iter().find(|container| is_in_container(&groups, container))?;
+            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+            let container = containers.iter().find(|container| is_in_container(&cgroups, container))?;
             Some((pid, (*container).to_owned()))
         })
         .collect()
@@ -33,10 +33,10 @@ impl ControlGroups {
 }
 
 /// Returns whether one of the cgroup paths has a component for the container: its ID, or `docker-<id>.scope`.
-fn is_in_container(groups: &str, container: &str) -> bool {
+fn is_in_container(cgroups: &str, container: &str) -> bool {
     // A short or empty ID could match another container's cgroup.
     container.len() == 64
-        && groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
+        && cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
             path.split('/').any(|part| {
                 let scope = part.strip_suffix(".scope").and_then(|name| name.rsplit('-').next());
                 part == container || scope == Some(container)
@@ -46,15 +46,15 @@ fn is_in_container(groups: &str, container: &str) -> bool {
 
 impl Processes for ControlGroups {
     fn kill(&mut self, containers: &[&str]) -> usize {
-        let own = i32::try_from(std::process::id()).unwrap_or_default();
+        let own_pid = i32::try_from(std::process::id()).unwrap_or_default();
         let found = ControlGroups::find(containers);
-        for (pid, container) in found.iter().filter(|(pid, _)| **pid != own) {
+        for (pid, container) in found.iter().filter(|(pid, _)| **pid != own_pid) {
             let Some(id) = Pid::from_raw(*pid) else { continue };
-            let opened = pidfd_open(id, PidfdFlags::empty());
+            let pidfd = pidfd_open(id, PidfdFlags::empty());
             // The PID may have been reused, so check the cgroups again after opening the pidfd.
-            let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            if is_in_container(&groups, container)
-                && let Err(error) = kill(id, opened)
+            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            if is_in_container(&cgroups, container)
+                && let Err(error) = kill(id, pidfd)
             {
                 crate::journal::log(&format!("cannot kill process {pid} of container {container}: {error}"));
             }
@@ -65,8 +65,8 @@ impl Processes for ControlGroups {
 
 /// Kills a process through its pidfd. An old kernel or a seccomp filter may deny the pidfd. The process must be killed
 /// regardless, so this falls back to the PID.
-pub(crate) fn kill(id: Pid, opened: Result<OwnedFd, Errno>) -> Result<(), Errno> {
-    match opened {
+pub(crate) fn kill(id: Pid, pidfd: Result<OwnedFd, Errno>) -> Result<(), Errno> {
+    match pidfd {
         Ok(process) => pidfd_send_signal(&process, Signal::KILL),
         Err(Errno::SRCH) => Ok(()),
         Err(_) => kill_process(id, Signal::KILL),

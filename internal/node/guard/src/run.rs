@@ -71,9 +71,9 @@ pub(crate) struct Due<'a> {
 pub(crate) fn due(spec: &GuardSpec, now: Duration) -> Due<'_> {
     let mut due = Due::default();
     for container in &spec.containers {
-        let time = container.grace.min(spec.stop_within);
-        let kill_at = spec.lease_until.saturating_add(time.saturating_sub(KILL_MARGIN));
-        let stop_at = spec.lease_until.saturating_add(STOP_DELAY.min(time / 4)).min(kill_at);
+        let stop_timeout = container.grace.min(spec.stop_within);
+        let kill_at = spec.lease_until.saturating_add(stop_timeout.saturating_sub(KILL_MARGIN));
+        let stop_at = spec.lease_until.saturating_add(STOP_DELAY.min(stop_timeout / 4)).min(kill_at);
         let next_at = if now < stop_at {
             stop_at
         } else if now < kill_at {
@@ -168,12 +168,12 @@ impl<'a> Guard<'a> {
             }
             // The daemon clears the spec when its containers have exited. If the daemon is gone, the guard decides on
             // its own.
-            let is_over = killed == 0 && due.kill.len() == spec.containers.len();
+            let is_idle = killed == 0 && due.kill.len() == spec.containers.len();
             let next_at = due.next_at;
-            if is_over && (spec.containers.is_empty() || !self.dir.has_daemon()?) {
-                let end = *idle_since.get_or_insert(now) + self.options.idle_timeout;
-                if now < end {
-                    self.wait(next_at.map_or(end, |next_at| next_at.min(end)))?;
+            if is_idle && (spec.containers.is_empty() || !self.dir.has_daemon()?) {
+                let idle_deadline = *idle_since.get_or_insert(now) + self.options.idle_timeout;
+                if now < idle_deadline {
+                    self.wait(next_at.map_or(idle_deadline, |next_at| next_at.min(idle_deadline)))?;
                     continue;
                 }
                 if all_exited(&spec) {
@@ -207,11 +207,11 @@ impl<'a> Guard<'a> {
         if !self.stopped.insert(container.id.clone()) {
             return;
         }
-        let left = kill_at.saturating_sub(boot_time());
+        let remaining = kill_at.saturating_sub(boot_time());
         let socket = spec.engine_socket.clone();
         let id = container.id.clone();
-        let grace = container.grace.min(left);
-        log(&format!("lease expired: stopping container {id} within {} s", left.as_secs_f32()));
+        let grace = container.grace.min(remaining);
+        log(&format!("lease expired: stopping container {id} within {} s", remaining.as_secs_f32()));
         let spawned = std::thread::Builder::new().name("stop".to_owned()).spawn(move || {
             if let Err(error) = engine::stop(&socket, &id, grace) {
                 log(&format!("Docker failed to stop container {id}: {error}"));

@@ -175,12 +175,12 @@ impl GuardDir {
         fs::create_dir_all(&self.path).map_err(GuardDirError::file(&self.path))?;
         self.hold_daemon_lock()?;
         // The guard depends on no other crate of the workspace, so it cannot use `jaco_fs`.
-        let next = self.path.join(format!("{SPEC_FILE}.{}", std::process::id()));
+        let temp_path = self.path.join(format!("{SPEC_FILE}.{}", std::process::id()));
         let written = serde_json::to_string(spec).map_err(io::Error::other).and_then(|body| {
-            fs::write(&next, format!("{MAGIC} {FORMAT} {}\n{body}", boot_id()?))?;
-            fs::rename(&next, self.path.join(SPEC_FILE))
+            fs::write(&temp_path, format!("{MAGIC} {FORMAT} {}\n{body}", boot_id()?))?;
+            fs::rename(&temp_path, self.path.join(SPEC_FILE))
         });
-        written.map_err(GuardDirError::file(&next))
+        written.map_err(GuardDirError::file(&temp_path))
     }
 
     /// Takes the daemon lock and holds it until this process exits. Locking fails while the guard is testing the lock;

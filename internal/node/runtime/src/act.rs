@@ -70,7 +70,7 @@ pub(crate) struct StepRunner {
     pub(crate) drain_timeout: Duration,
     pub(crate) probe_port: PortProbe,
     /// Limits concurrent container creations and starts, because more would only compete for disk I/O.
-    pub(crate) starts: Semaphore,
+    pub(crate) start_permits: Semaphore,
     pub(crate) progress: ProgressTable,
     pub(crate) stats: Arc<Stats>,
     /// Sequence number of the next inspection or listing.
@@ -113,7 +113,7 @@ impl StepRunner {
         let provided = Box::pin(self.provide_files(&job)).await;
         // The timeout excludes the wait for a permit, which is long when many replicas start on a slow Docker daemon.
         let permit = match &job.step {
-            Step::Create | Step::Start { .. } => self.starts.acquire().await.ok(),
+            Step::Create | Step::Start { .. } => self.start_permits.acquire().await.ok(),
             Step::Pull
             | Step::Rename { .. }
             | Step::Examine { .. }

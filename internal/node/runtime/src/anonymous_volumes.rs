@@ -47,13 +47,13 @@ pub(crate) fn track_unmounted(body: &mut NewContainer, mut unmounted: BTreeMap<&
     unmounted.retain(|target, _| !target.contains(char::is_control));
     if !unmounted.is_empty() {
         let lines: Vec<String> = unmounted.into_iter().map(|(target, volume)| format!("{volume} {target}")).collect();
-        body.labels.insert(label::LEFT_VOLUMES.to_owned(), lines.join("\n"));
+        body.labels.insert(label::LEFTOVER_VOLUMES.to_owned(), lines.join("\n"));
     }
 }
 
 /// Returns the volumes that a container tracks but does not mount, by their mount path in an earlier container.
 pub(crate) fn unmounted_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let lines = labels.get(label::LEFT_VOLUMES).into_iter().flat_map(|text| text.lines());
+    let lines = labels.get(label::LEFTOVER_VOLUMES).into_iter().flat_map(|text| text.lines());
     // These volumes are deleted with the container, so never include a named volume, even if the label lists one.
     let volumes = lines.filter_map(|line| line.split_once(' ')).filter(|(volume, _)| is_random_name(volume));
     volumes.map(|(volume, target)| (target.to_owned(), volume.to_owned())).collect()

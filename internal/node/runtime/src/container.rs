@@ -33,12 +33,12 @@ use crate::probe::ProbeLabel;
 /// The stop grace period if the spec sets none. Matches Docker's default.
 pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The first API version with container annotations.
-const ANNOTATIONS: ApiVersion = ApiVersion(1, 43);
+const ANNOTATIONS_API: ApiVersion = ApiVersion(1, 43);
 /// The first API version that supports a health check start interval, and multiple networks at creation.
-const START_INTERVAL: ApiVersion = ApiVersion(1, 44);
-const MULTIPLE_NETWORKS: ApiVersion = ApiVersion(1, 44);
+const START_INTERVAL_API: ApiVersion = ApiVersion(1, 44);
+const MULTIPLE_NETWORKS_API: ApiVersion = ApiVersion(1, 44);
 /// The first API version that supports volume subpaths.
-const SUBPATH: ApiVersion = ApiVersion(1, 45);
+const SUBPATH_API: ApiVersion = ApiVersion(1, 45);
 /// The environment variable that passes the epoch (fencing token) to an exclusive container.
 const EPOCH_VARIABLE: &str = "JACO_EPOCH";
 
@@ -137,15 +137,15 @@ pub fn peer_services(spec: &ContainerSpec) -> Vec<ServiceName> {
 pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     let spec = &input.service.container;
     let mut omitted = Vec::new();
-    if !spec.annotations.is_empty() && input.api < ANNOTATIONS {
+    if !spec.annotations.is_empty() && input.api < ANNOTATIONS_API {
         omitted.push("annotations");
     }
     let (first, connect) = endpoints(input);
     let mut host = host::config(input, &mut omitted)?;
     host.network.mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
-    let mut at_creation = BTreeMap::from_iter(first);
-    let connect = if input.api >= MULTIPLE_NETWORKS {
-        at_creation.extend(connect);
+    let mut initial_networks = BTreeMap::from_iter(first);
+    let connect = if input.api >= MULTIPLE_NETWORKS_API {
+        initial_networks.extend(connect);
         Vec::new()
     } else {
         connect
@@ -170,7 +170,7 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
         stop_signal: spec.stop_signal.clone(),
         stop_grace: spec.stop_grace_period,
         host,
-        networks: Some(at_creation),
+        networks: Some(initial_networks),
         ..Default::default()
     };
     omitted.sort_unstable();
@@ -218,14 +218,14 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
         (label::SPEC_HASH.to_owned(), desired.spec_hash.to_string()),
         // The runtime mounts and deletes the volumes in this label. Always set it, so that neither the spec nor the
         // image can list any.
-        (label::LEFT_VOLUMES.to_owned(), String::new()),
+        (label::LEFTOVER_VOLUMES.to_owned(), String::new()),
     ]);
     labels
 }
 
 fn health(check: &Healthcheck, api: ApiVersion, omitted: &mut Vec<&'static str>) -> HealthCheck {
     let mut start_interval = check.start_interval;
-    if start_interval.is_some() && api < START_INTERVAL {
+    if start_interval.is_some() && api < START_INTERVAL_API {
         omitted.push("healthcheck.start_interval");
         start_interval = None;
     }

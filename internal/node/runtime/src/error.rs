@@ -2,7 +2,7 @@
 //!
 //! Each topic has a module with its variants and their conversion to `UserError`. Errors from the cluster state or the
 //! blob store arrive as `UserError` and pass through. Engine errors are in `engine::error`, step errors in
-//! `act::error`, and errors of interactive commands in `interactive::error`.
+//! `start_step::error`, and errors of interactive commands in `interactive::error`.
 
 mod containers;
 mod files;

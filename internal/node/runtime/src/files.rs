@@ -60,23 +60,23 @@ pub(crate) struct Files {
     pub(crate) specs: Arc<dyn SpecDecryptor>,
     pub(crate) node: NodeId,
     /// Locks a [`layout::Location`] while its content or state file changes.
-    pub(crate) writing: KeyedLock,
+    pub(crate) write_locks: KeyedLock,
     /// Locks a volume during a backup, restore, move or removal.
-    pub(crate) volume_commands: KeyedLock,
+    pub(crate) command_locks: KeyedLock,
     pub(crate) pre_backups: crate::hooks::PreBackups,
     /// Whether all existing Docker volumes have been reported once.
-    pub(crate) has_listed: AtomicBool,
+    pub(crate) has_listed_volumes: AtomicBool,
     /// The latest result for [`jaco_types::HostPaths::compose_projects`].
     pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
-    pub(crate) running_hours: replaced::RunningHours,
-    pub(crate) cached: cached::CachedCopies,
+    pub(crate) uptime_hours: replaced::UptimeHours,
+    pub(crate) cached_copies: cached::CachedCopies,
 }
 
 impl Files {
     /// Returns the containers that mount a volume, excluding helper containers.
     pub(crate) async fn users_of(&self, volume: &str) -> Result<Vec<Container>, UserError> {
         let mut containers = Vec::new();
-        for id in self.engine.containers_on(volume).await? {
+        for id in self.engine.containers_mounting(volume).await? {
             containers.extend(self.engine.inspect(&id).await?.filter(|found| found.label(label::HELPER).is_empty()));
         }
         Ok(containers)
@@ -89,10 +89,9 @@ impl Files {
             container.sources.clone().iter().filter_map(|source| Some((source, layout.location_of(source)?)))
         {
             let state_file = StateFile::read(layout, &location).await.ok().flatten().unwrap_or_default();
-            container
-                .files
-                .kept
-                .extend(state_file.kept_paths().take(MAX_LISTED_FILES.saturating_sub(container.files.kept.len())));
+            container.files.preserved_files.extend(
+                state_file.kept_paths().take(MAX_LISTED_FILES.saturating_sub(container.files.preserved_files.len())),
+            );
             if let layout::Location::Directory(directory) = location {
                 container.sources.remove(source);
                 container.files.has_changed_copy |= state_file.is_changed_copy(&directory);

@@ -20,9 +20,9 @@ pub(crate) async fn run(
     container: &str,
     kind: &'static str,
     hooks: &[Hook],
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), HookError> {
-    run_with_callback(engine, container, kind, hooks, limit, |_| ()).await
+    run_with_callback(engine, container, kind, hooks, timeout, |_| ()).await
 }
 
 /// Like `run`, but passes the exec ID of each command to a callback when it starts.
@@ -31,10 +31,10 @@ async fn run_with_callback(
     container: &str,
     kind: &'static str,
     hooks: &[Hook],
-    limit: Duration,
+    timeout: Duration,
     on_start: impl Fn(&str),
 ) -> Result<(), HookError> {
-    let deadline = tokio::time::Instant::now() + limit;
+    let deadline = tokio::time::Instant::now() + timeout;
     for (number, Hook { command, user, working_dir, environment }) in (1..).zip(hooks.iter().cloned()) {
         let exit_code = async {
             let mut started = engine
@@ -47,8 +47,8 @@ async fn run_with_callback(
         match tokio::time::timeout_at(deadline, exit_code).await {
             Ok(Ok(0)) => {}
             Ok(Ok(code)) => return Err(HookError::Exited { kind, number, code }),
-            Ok(Err(error)) => return Err(HookError::NotRun { kind, number, error }),
-            Err(_) => return Err(HookError::TimedOut { kind, number, limit }),
+            Ok(Err(error)) => return Err(HookError::ExecFailed { kind, number, error }),
+            Err(_) => return Err(HookError::TimedOut { kind, number, timeout }),
         }
     }
     Ok(())
@@ -60,7 +60,7 @@ async fn run_with_callback(
 /// backup must wait for it.
 #[derive(Default)]
 pub(crate) struct PreBackups {
-    running: KeyedLock,
+    locks: KeyedLock,
     /// The exec ID of the command whose exit has not been observed, by container.
     unfinished: Mutex<BTreeMap<String, String>>,
 }
@@ -75,21 +75,21 @@ impl PreBackups {
         engine: &dyn Engine,
         container: &str,
         hooks: &[Hook],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), HookError> {
-        let _lock = self.running.lock(container).await;
-        let earlier = self.unfinished().get(container).cloned();
-        if let Some(earlier) = earlier {
-            match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
+        let _lock = self.locks.lock(container).await;
+        let previous_exec = self.unfinished().get(container).cloned();
+        if let Some(previous_exec) = previous_exec {
+            match tokio::time::timeout(timeout, engine.exec_exit_code(&previous_exec)).await {
                 Ok(Ok(_)) => {}
                 // Docker forgets an exec some time after it exits.
                 Ok(Err(error)) if error.is_not_found() => {}
-                Ok(Err(error)) => return Err(HookError::EarlierUnknown(error)),
-                Err(_) => return Err(HookError::EarlierStillRunning),
+                Ok(Err(error)) => return Err(HookError::PreviousStatusUnknown(error)),
+                Err(_) => return Err(HookError::PreviousStillRunning),
             }
         }
         let on_start = |id: &str| _ = self.unfinished().insert(container.to_owned(), id.to_owned());
-        run_with_callback(engine, container, "pre_backup", hooks, limit, on_start).await?;
+        run_with_callback(engine, container, "pre_backup", hooks, timeout, on_start).await?;
         self.unfinished().remove(container);
         Ok(())
     }

@@ -40,7 +40,7 @@ pub(crate) struct NodeImages {
     images: Option<Arc<Images>>,
     inventory: Inventory,
     /// Notified when an image is waiting to be pushed to the image store.
-    pub(crate) pulled: Notify,
+    pub(crate) push_pending: Notify,
 }
 
 impl NodeImages {
@@ -56,7 +56,7 @@ impl NodeImages {
             clock,
             images: options.store,
             inventory: Inventory::open(options.inventory),
-            pulled: Notify::new(),
+            push_pending: Notify::new(),
         }
     }
 }

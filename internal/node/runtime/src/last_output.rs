@@ -29,7 +29,7 @@ pub(crate) fn should_read(container: &Container) -> bool {
     match container.state {
         ProcessState::Exited => container.started_at_ms.is_some(),
         ProcessState::Running => container.health == Some(Health::Unhealthy),
-        ProcessState::Created | ProcessState::Paused | ProcessState::Changing | ProcessState::Dead => false,
+        ProcessState::Created | ProcessState::Paused | ProcessState::Transitioning | ProcessState::Dead => false,
     }
 }
 
@@ -39,22 +39,22 @@ pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
     let tail = u64::try_from(MAX_LOG_LINES).ok();
     let options = LogOptions { follow: false, since: Some(started / 1_000), tail };
     let mut lines = logs::lines(engine.logs(&container.id, options));
-    let mut last: VecDeque<String> = VecDeque::new();
-    let all = async {
+    let mut last_lines: VecDeque<String> = VecDeque::new();
+    let read_lines = async {
         while let Some(Ok(line)) = lines.next().await {
             // `since` has a resolution of one second, so lines of the previous run may be included.
             if line.time_ns != 0 && line.time_ns / 1_000_000 < started {
                 continue;
             }
-            if last.len() == MAX_LOG_LINES {
-                last.pop_front();
+            if last_lines.len() == MAX_LOG_LINES {
+                last_lines.pop_front();
             }
-            last.push_back(sanitize(&line.text, MAX_LOG_BYTES));
+            last_lines.push_back(sanitize(&line.text, MAX_LOG_BYTES));
         }
     };
     // On timeout, use the lines that have arrived so far.
-    let _timed_out = tokio::time::timeout(READ_TIMEOUT, all).await;
-    suffix(&Vec::from(last).join("\n"), MAX_LOG_BYTES).trim().to_owned()
+    let _timed_out = tokio::time::timeout(READ_TIMEOUT, read_lines).await;
+    suffix(&Vec::from(last_lines).join("\n"), MAX_LOG_BYTES).trim().to_owned()
 }
 
 /// Returns the output of a health check, truncated for the cluster state.
@@ -66,9 +66,9 @@ pub(crate) fn of_health_check(text: &str) -> String {
 
 /// Returns the end of a line without color codes and other control characters. Redacts text that looks like a secret,
 /// because the cluster state and its backups keep the line longer than Docker keeps logs.
-fn sanitize(line: &str, bytes: usize) -> String {
+fn sanitize(line: &str, max_bytes: usize) -> String {
     let mut text = String::new();
-    let mut rest = suffix(line, 4 * bytes).chars();
+    let mut rest = suffix(line, 4 * max_bytes).chars();
     while let Some(next) = rest.next() {
         match next {
             // A control sequence ends with its first letter.
@@ -78,12 +78,12 @@ fn sanitize(line: &str, bytes: usize) -> String {
             next => text.push(next),
         }
     }
-    suffix(&hide_secrets(&text, None), bytes).to_owned()
+    suffix(&hide_secrets(&text, None), max_bytes).to_owned()
 }
 
 /// Returns the last bytes of a string, without splitting a character.
-fn suffix(text: &str, bytes: usize) -> &str {
-    let from = text.ceil_char_boundary(text.len().saturating_sub(bytes));
+fn suffix(text: &str, max_bytes: usize) -> &str {
+    let from = text.ceil_char_boundary(text.len().saturating_sub(max_bytes));
     text.get(from..).unwrap_or_default()
 }
 

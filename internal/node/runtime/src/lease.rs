@@ -35,17 +35,17 @@ const STOP_MARGIN_MS: u64 = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
     /// The expiry time, on the boot-time clock.
-    pub until: Duration,
+    pub expires_at: Duration,
     /// Every exclusive container must be stopped within this time after the lease expires, or within its own stop
     /// timeout if that is shorter.
     pub stop_within: Duration,
 }
 
 impl Lease {
-    /// Whether the lease is valid long enough after `boot`, a time on the boot-time clock, for Docker to start a
+    /// Whether the lease is valid long enough after `boot_time`, a time on the boot-time clock, for Docker to start a
     /// container.
-    pub(crate) fn covers_start(&self, boot: Duration) -> bool {
-        boot.saturating_add(Duration::from_millis(START_MARGIN_MS)) < self.until
+    pub(crate) fn covers_start(&self, boot_time: Duration) -> bool {
+        boot_time.saturating_add(Duration::from_millis(START_MARGIN_MS)) < self.expires_at
     }
 }
 
@@ -56,10 +56,10 @@ pub struct LeaseHandle(Arc<watch::Sender<Option<Lease>>>);
 impl LeaseHandle {
     /// Stores a new lease, unless it expires earlier than the current one.
     pub fn renew(&self, lease: Lease) {
-        self.0.send_if_modified(|known| {
-            let is_newer = known.is_none_or(|known| known.until < lease.until);
+        self.0.send_if_modified(|current| {
+            let is_newer = current.is_none_or(|current| current.expires_at < lease.expires_at);
             if is_newer {
-                *known = Some(lease);
+                *current = Some(lease);
             }
             is_newer
         });
@@ -120,61 +120,65 @@ pub struct ExclusivePermits {
     /// The epochs of the slots that this node owns, by replica.
     pub epochs: BTreeMap<ReplicaId, u64>,
     /// Whether the guard is running and accepted its last orders.
-    pub guarded: bool,
+    pub is_guard_ready: bool,
     /// Why the guard is unavailable. Set only once it has been missing for longer than it needs to start.
-    pub unguarded: Option<String>,
+    pub guard_error: Option<String>,
 }
 
 impl ExclusivePermits {
-    /// Derives a node's permits from its lease and the slots in the view. `boot` is the time of the pass on the
+    /// Derives a node's permits from its lease and the slots in the view. `boot_time` is the time of the pass on the
     /// boot-time clock.
     pub(crate) fn new(
         view: &View,
         node: NodeId,
         lease: Option<Lease>,
         now: Now,
-        boot: Duration,
-        guarded: bool,
+        boot_time: Duration,
+        is_guard_ready: bool,
     ) -> Self {
-        let mono = |at: Duration| {
-            now.mono_ms.saturating_add(millis(at.saturating_sub(boot))).saturating_sub(millis(boot.saturating_sub(at)))
+        let to_mono_ms = |at: Duration| {
+            now.mono_ms
+                .saturating_add(millis(at.saturating_sub(boot_time)))
+                .saturating_sub(millis(boot_time.saturating_sub(at)))
         };
         let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
         ExclusivePermits {
-            lease_until: lease.map(|lease| mono(lease.until)),
+            lease_until: lease.map(|lease| to_mono_ms(lease.expires_at)),
             stop_within: lease.map(|lease| lease.stop_within).unwrap_or_default(),
             epochs: slots.map(|slot| (slot.replica.clone(), slot.epoch)).collect(),
-            guarded,
-            unguarded: None,
+            is_guard_ready,
+            guard_error: None,
         }
     }
 
     /// Whether the lease is still valid.
     pub fn has_lease(&self, now: Now) -> bool {
-        self.lease_until.is_some_and(|until| now.mono_ms < until)
+        self.lease_until.is_some_and(|expires_at| now.mono_ms < expires_at)
     }
 
     /// Whether this container may run: it is not exclusive, or the lease is valid and the node owns the slot in the
     /// container's epoch.
-    pub fn allow(&self, container: &Container, now: Now) -> bool {
+    pub fn may_run(&self, container: &Container, now: Now) -> bool {
         let Some(epoch) = epoch_of(container) else { return true };
-        let owned = replica_of(container).and_then(|id| self.epochs.get(&id));
-        self.has_lease(now) && owned.is_some_and(|owned| owned.to_string() == epoch)
+        let owned_epoch = replica_of(container).and_then(|id| self.epochs.get(&id));
+        self.has_lease(now) && owned_epoch.is_some_and(|owned_epoch| owned_epoch.to_string() == epoch)
     }
 
     /// Whether an exclusive replica may be created and started.
     pub fn may_start(&self, id: &ReplicaId, now: Now) -> bool {
-        let has_lease = self.lease_until.is_some_and(|until| now.mono_ms.saturating_add(START_MARGIN_MS) < until);
-        self.guarded && has_lease && self.epochs.contains_key(id)
+        let has_lease =
+            self.lease_until.is_some_and(|expires_at| now.mono_ms.saturating_add(START_MARGIN_MS) < expires_at);
+        self.is_guard_ready && has_lease && self.epochs.contains_key(id)
     }
 
     /// Returns the grace period for stopping a container now: `container_grace`, capped at the time left until its stop
     /// deadline. Rounded down to whole seconds, because the engine rounds up.
-    pub fn grace(&self, own: Option<Duration>, now: Now) -> Duration {
-        let time_to_stop = ExclusiveSlot::time_to_stop(own).min(self.stop_within);
-        let stop_by = self.lease_until.map_or(now.mono_ms, |until| until.saturating_add(millis(time_to_stop)));
-        let left = stop_by.saturating_sub(now.mono_ms).saturating_sub(STOP_MARGIN_MS);
-        own.unwrap_or(DEFAULT_GRACE_PERIOD).min(Duration::from_secs(left / 1_000))
+    pub fn grace(&self, container_grace: Option<Duration>, now: Now) -> Duration {
+        let time_to_stop = ExclusiveSlot::time_to_stop(container_grace).min(self.stop_within);
+        let stop_by =
+            self.lease_until.map_or(now.mono_ms, |expires_at| expires_at.saturating_add(millis(time_to_stop)));
+        let remaining_ms = stop_by.saturating_sub(now.mono_ms).saturating_sub(STOP_MARGIN_MS);
+        container_grace.unwrap_or(DEFAULT_GRACE_PERIOD).min(Duration::from_secs(remaining_ms / 1_000))
     }
 }
 

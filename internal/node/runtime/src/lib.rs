@@ -62,7 +62,7 @@ pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHan
 pub use logs::read_log;
 pub use network::{Addressing, NetworkError, NetworkProblem, NetworkStatus, Networks, RESOLV_CONF_SUFFIX};
 pub use now::Now;
-pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
+pub use plan::{Facts, NodeRecords, Plan, ReplicaMemory, Step, WantedReplica, World, observe, plan};
 pub use port_probe::PortProbe;
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
 pub use runtime::{
@@ -72,5 +72,5 @@ pub use runtime::{
 pub use specs::{NoDecryption, SpecDecryptor};
 pub use stored_logs::{NoStoredLogs, StoredLogs};
 pub use traffic::{NoTraffic, Traffic};
-pub use usage::{Machine, NodeUsage, Usage, UsagePeriod};
+pub use usage::{HostCountersFn, NodeUsage, Usage, UsagePeriod};
 pub use wipe::{stop_all, wipe};

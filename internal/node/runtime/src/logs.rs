@@ -77,7 +77,7 @@ pub(crate) fn lines(
 }
 
 #[derive(Default)]
-struct Partial {
+struct PartialLine {
     time_ns: u64,
     text: Vec<u8>,
     /// Whether the text continues a line that was too long.
@@ -87,7 +87,7 @@ struct Partial {
 /// Joins partial lines, separately for each stream.
 #[derive(Default)]
 struct Assembler {
-    partial: BTreeMap<OutputStream, Partial>,
+    partial: BTreeMap<OutputStream, PartialLine>,
 }
 
 impl Assembler {
@@ -102,7 +102,7 @@ impl Assembler {
         // a run may lack one too.
         let is_last_part = text.last() == Some(&b'\n') || text.len() < MAX_LOG_MESSAGE_BYTES;
         if is_last_part || partial.text.len() >= MAX_LINE_BYTES {
-            let next = Partial { time_ns: partial.time_ns, text: Vec::new(), is_continuation: !is_last_part };
+            let next = PartialLine { time_ns: partial.time_ns, text: Vec::new(), is_continuation: !is_last_part };
             ready.push_back(finish(chunk.stream, std::mem::replace(partial, next)));
         }
     }
@@ -116,8 +116,8 @@ impl Assembler {
     }
 }
 
-fn finish(stream: OutputStream, partial: Partial) -> LogLine {
-    let Partial { time_ns, mut text, .. } = partial;
+fn finish(stream: OutputStream, partial: PartialLine) -> LogLine {
+    let PartialLine { time_ns, mut text, .. } = partial;
     text.pop_if(|last| *last == b'\n');
     text.pop_if(|last| *last == b'\r');
     let stream = match stream {

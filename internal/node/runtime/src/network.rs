@@ -29,7 +29,7 @@ pub trait Networks: Send + Sync + 'static {
     fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError>;
 
     /// Receives all of the cluster's containers on this node. Called before the steps of each plan start.
-    fn follow(&self, containers: &BTreeMap<String, Container>);
+    fn sync_containers(&self, containers: &BTreeMap<String, Container>);
 
     /// Watches the status of the networks, which is `None` until it is known.
     fn status(&self) -> watch::Receiver<Option<NetworkStatus>>;

@@ -1,7 +1,7 @@
 //! Decides the next step for each replica, from the desired replicas, the containers and each replica's in-memory
 //! state. Pure.
 //!
-//! [`Records::read`] reads the view, [`World::new`] updates the in-memory state, and [`plan()`] decides.
+//! [`NodeRecords::read`] reads the view, [`World::new`] updates the in-memory state, and [`plan()`] decides.
 //!
 //! A replica runs one step at a time. The next plan starts from the actual state, regardless of any crash, event or new
 //! spec in between. Everything that must survive a crash is in container names and labels: the label `jaco.replica_id`
@@ -50,10 +50,10 @@ use crate::engine::{Container, ProcessState};
 pub use completion::{ExitCause, FinalState, RestartPolicy};
 pub use delays::{backoff, restart_delay};
 pub use facts::Facts;
-pub use memory::{FailedRun, ImageState, Memory, Problem, Run};
+pub use memory::{ContainerRun, FailedRun, ImageState, Problem, ReplicaMemory};
 pub(crate) use node_recovery::NodeRecovery;
 pub use observe::observe;
-pub use records::{Records, Wanted};
+pub use records::{NodeRecords, WantedReplica};
 pub use serving::is_serving;
 pub use signals::Signals;
 use world::must_restart;
@@ -61,9 +61,9 @@ pub(crate) use world::split;
 pub use world::{World, by_replica, owner_of};
 
 /// A container without a health check counts as running this long after it starts, by Docker's clock.
-pub const UP_AFTER_MS: u64 = 1_000;
+pub const MIN_UPTIME_MS: u64 = 1_000;
 /// A run of this length resets the failure counter.
-pub const SUSTAINED_MS: u64 = 10_000;
+pub const STABLE_UPTIME_MS: u64 = 10_000;
 /// The number of consecutive failures after which a replica is reported as `restart_exhausted` until it runs again.
 pub const MAX_FAILURES: u32 = 3;
 /// How long a stop waits for the observation that removes the container from routing. Without a leader, it is never
@@ -91,13 +91,13 @@ pub enum Step {
         /// The container ID.
         container: String,
         /// Whether the container has run before.
-        again: bool,
+        has_run_before: bool,
     },
     /// Check that a container is still alive at the end of its health verification. Its known state may be stale,
     /// because a busy Docker daemon sends events late.
     Examine {
         /// The run that is being verified.
-        run: Run,
+        run: ContainerRun,
         /// The addresses on which it must accept a connection.
         ports: Vec<SocketAddr>,
     },
@@ -160,7 +160,7 @@ pub fn plan(world: &World<'_>) -> Plan {
 /// Whether a step must wait for a backup's freeze to end. Lease expiry and shutdown take priority, and the backup fails
 /// if they stop a frozen container.
 fn waits_for_thaw(world: &World<'_>, id: &ReplicaId, step: &Step) -> bool {
-    world.facts.settled.contains(id) && world.facts.shutdown_since_ms.is_none() && !matches!(step, Step::Fence { .. })
+    world.facts.frozen.contains(id) && world.facts.shutdown_since_ms.is_none() && !matches!(step, Step::Fence { .. })
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,17 +172,17 @@ enum Next {
 }
 
 /// Whether the replica is exclusive and this node may not start it now.
-fn lacks_permit(world: &World<'_>, wanted: &Wanted<'_>) -> bool {
+fn lacks_permit(world: &World<'_>, wanted: &WantedReplica<'_>) -> bool {
     wanted.service.exclusive && !world.facts.permits.may_start(&wanted.desired.id, world.facts.now)
 }
 
 fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
-    let fresh = Memory::default();
-    let memory = world.memory.get(id).unwrap_or(&fresh);
+    let default_memory = ReplicaMemory::default();
+    let memory = world.memory.get(id).unwrap_or(&default_memory);
     let split = split(world, id);
     let mut all = split.current.iter().copied().chain(split.outgoing.iter().copied());
     if let Some(container) =
-        all.find(|container| container.is_up() && !world.facts.permits.allow(container, world.facts.now))
+        all.find(|container| container.is_up() && !world.facts.permits.may_run(container, world.facts.now))
     {
         if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms && memory.failed_steps > 0) {
             return Next::At(at);
@@ -194,20 +194,20 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
         return match (shutdown::to_stop(world, id), shutdown::waits_until(world, id, since_ms)) {
             (None, _) => Next::Nothing,
             (Some(_), Some(until_ms)) => Next::At(until_ms),
-            (Some(container), None) => take_down(world, id, memory, container, false),
+            (Some(container), None) => stop_step(world, id, memory, container, false),
         };
     }
     if let Some(old) = split.outgoing.iter().find(|old| old.is_up() && world.facts.is_on_locked_volume(old)) {
-        return take_down(world, id, memory, old, false);
+        return stop_step(world, id, memory, old, false);
     }
     match (world.records.wanted.get(id), split.current) {
         (None, _) if !world.facts.caught_up => Next::Nothing,
         (None, _) => {
-            split.outgoing.first().map_or(Next::Nothing, |container| take_down(world, id, memory, container, true))
+            split.outgoing.first().map_or(Next::Nothing, |container| stop_step(world, id, memory, container, true))
         }
         (Some(wanted), current) if wanted.desired.role == ReplicaRole::EndedRun => current
             .filter(|current| current.is_up())
-            .map_or(Next::Nothing, |current| take_down(world, id, memory, current, false)),
+            .map_or(Next::Nothing, |current| stop_step(world, id, memory, current, false)),
         (Some(wanted), Some(current)) => maintain(world, wanted, memory, current, &split.outgoing),
         // A finished replica must not run again just because `docker container prune` removed its container.
         (Some(_), None) if memory.final_state.is_some() => Next::Nothing,
@@ -219,24 +219,24 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
 /// replaced.
 fn maintain(
     world: &World<'_>,
-    wanted: &Wanted<'_>,
-    memory: &Memory,
+    wanted: &WantedReplica<'_>,
+    memory: &ReplicaMemory,
     current: &Container,
     outgoing: &[&Container],
 ) -> Next {
     let id = &wanted.desired.id;
     match current.state {
-        ProcessState::Changing => Next::Nothing,
+        ProcessState::Transitioning => Next::Nothing,
         ProcessState::Running | ProcessState::Paused => {
             if must_restart(world, current) {
-                return take_down(world, id, memory, current, false);
+                return stop_step(world, id, memory, current, false);
             }
             let progress = verification::evaluate(world, wanted, memory, Some(current));
-            if let Some(left_ms) = progress.and_then(|progress| progress.changes_in_ms) {
-                return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
+            if let Some(remaining_ms) = progress.and_then(|progress| progress.changes_in_ms) {
+                return Next::At(world.facts.now.mono_ms.saturating_add(remaining_ms));
             }
             if progress.is_some_and(|progress| progress.needs_final_check) {
-                return examine(world, wanted, memory, current);
+                return final_check(world, wanted, memory, current);
             }
             if !is_serving(current, world.facts.now) {
                 return wait_until_up(world, current);
@@ -245,26 +245,26 @@ fn maintain(
                 return Next::Nothing;
             }
             if let Some(replaced) = outgoing.first() {
-                return take_down(world, id, memory, replaced, true);
+                return stop_step(world, id, memory, replaced, true);
             }
             let name = container_name(wanted.desired, wanted.service);
             if current.name != name {
                 return Next::Step(Step::Rename { container: current.id.clone(), name });
             }
-            wait_until_sustained(world, memory)
+            wait_until_stable(world, memory)
         }
         ProcessState::Created | ProcessState::Exited | ProcessState::Dead => {
             if let (Some(FinalState::Completed), Some(replaced), true) =
                 (memory.final_state, outgoing.first(), world.facts.caught_up)
             {
-                return take_down(world, id, memory, replaced, true);
+                return stop_step(world, id, memory, replaced, true);
             }
             if memory.final_state.is_some() || world.facts.is_on_locked_volume(current) {
                 return Next::Nothing;
             }
-            let again = current.started_at_ms.is_some();
+            let has_run_before = current.started_at_ms.is_some();
             // The leader may have stopped a job run while this node was down.
-            let must_wait = (!again || wanted.desired.is_run())
+            let must_wait = (!has_run_before || wanted.desired.is_run())
                 && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
             if must_wait || lacks_permit(world, wanted) {
                 return Next::Nothing;
@@ -276,21 +276,21 @@ fn maintain(
                 return Next::At(world.facts.now.mono_ms + start_order::CHECK_INTERVAL_MS);
             }
             let stop_first = wanted.desired.order == ReplaceOrder::StopFirst;
-            let in_the_way = outgoing.iter().find(|old| old.is_up() && (stop_first || share_volumes(current, old)));
-            if let Some(old) = in_the_way {
-                return if world.facts.caught_up { take_down(world, id, memory, old, true) } else { Next::Nothing };
+            let conflicting = outgoing.iter().find(|old| old.is_up() && (stop_first || share_volumes(current, old)));
+            if let Some(old) = conflicting {
+                return if world.facts.caught_up { stop_step(world, id, memory, old, true) } else { Next::Nothing };
             }
-            Next::Step(Step::Start { container: current.id.clone(), again })
+            Next::Step(Step::Start { container: current.id.clone(), has_run_before })
         }
     }
 }
 
 /// Returns the final step of health verification.
-fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Container) -> Next {
+fn final_check(world: &World<'_>, wanted: &WantedReplica<'_>, memory: &ReplicaMemory, current: &Container) -> Next {
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
         return Next::At(at);
     }
-    Next::Step(Step::Examine { run: Run::of(current), ports: verification::routed_ports(wanted, current) })
+    Next::Step(Step::Examine { run: ContainerRun::of(current), ports: verification::routed_ports(wanted, current) })
 }
 
 /// Whether the new container inherited anonymous volumes from the old one. If so, they must not run at the same time,
@@ -298,31 +298,34 @@ fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Co
 /// that the spec does not list.
 fn share_volumes(new: &Container, old: &Container) -> bool {
     old.files.has_changed_copy
-        || new.anonymous.values().any(|volume| old.anonymous.values().any(|old_volume| old_volume == volume))
+        || new
+            .anonymous_volumes
+            .values()
+            .any(|volume| old.anonymous_volumes.values().any(|old_volume| old_volume == volume))
 }
 
-/// Waits for a container that is not serving yet. Without a health check, it counts as running after [`UP_AFTER_MS`].
+/// Waits for a container that is not serving yet. Without a health check, it counts as running after [`MIN_UPTIME_MS`].
 /// Otherwise an event signals that the health check passed or that the container was unpaused.
 fn wait_until_up(world: &World<'_>, current: &Container) -> Next {
     match (current.health, current.started_at_ms) {
         (None, Some(started)) if current.state == ProcessState::Running => {
-            let up = world.facts.now.wall_ms.saturating_sub(started);
-            Next::At(world.facts.now.mono_ms + UP_AFTER_MS.saturating_sub(up).max(10))
+            let uptime_ms = world.facts.now.wall_ms.saturating_sub(started);
+            Next::At(world.facts.now.mono_ms + MIN_UPTIME_MS.saturating_sub(uptime_ms).max(10))
         }
         _ => Next::Nothing,
     }
 }
 
-/// Waits until a serving container has run for [`SUSTAINED_MS`], which resets its earlier failures.
-fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
+/// Waits until a serving container has run for [`STABLE_UPTIME_MS`], which resets its earlier failures.
+fn wait_until_stable(world: &World<'_>, memory: &ReplicaMemory) -> Next {
     match memory.running_since {
         Some((_, since)) if memory.failures > 0 || memory.is_flapping(world.facts.now) => {
             let served = world.facts.now.wall_ms.saturating_sub(since);
             // With a longer `window` the failures remain, and the periodic resync is soon enough.
-            if served >= SUSTAINED_MS {
+            if served >= STABLE_UPTIME_MS {
                 return Next::Nothing;
             }
-            Next::At(world.facts.now.mono_ms + SUSTAINED_MS.saturating_sub(served).max(10))
+            Next::At(world.facts.now.mono_ms + STABLE_UPTIME_MS.saturating_sub(served).max(10))
         }
         _ => Next::Nothing,
     }
@@ -330,7 +333,7 @@ fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
 
 /// Returns the next step of a replica that has no container of the desired spec: pull the image, clear old containers
 /// out of the way, and create the container.
-fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[&Container]) -> Next {
+fn replace(world: &World<'_>, wanted: &WantedReplica<'_>, memory: &ReplicaMemory, outgoing: &[&Container]) -> Next {
     let id = &wanted.desired.id;
     let must_wait = !world.facts.caught_up || !wanted.desired.waiting_on.is_empty();
     if must_wait || lacks_permit(world, wanted) || wanted.desired.is_old_copy() || memory.image == ImageState::Pulling {
@@ -345,13 +348,13 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
     let Some((&first, rest)) = outgoing.split_first() else { return Next::Step(Step::Create) };
     // Keep only the first outgoing container until its replacement runs.
     if let Some(surplus) = rest.first() {
-        return take_down(world, id, memory, surplus, true);
+        return stop_step(world, id, memory, surplus, true);
     }
     // Anonymous volumes are deleted with the last container that references them, so keep this one until its
     // replacement has inherited them.
     let has_volumes = !first.kept_volumes().is_empty() && first.state != ProcessState::Dead;
     if !(first.is_up() || has_volumes) {
-        return take_down(world, id, memory, first, true);
+        return stop_step(world, id, memory, first, true);
     }
     let name = container_name(wanted.desired, wanted.service);
     if first.name.ends_with(OLD_SUFFIX) && first.name != name {
@@ -362,7 +365,7 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
 
 /// Returns the next step to stop a container, and to remove it if `remove` is set. The container is removed from
 /// routing first.
-fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Container, remove: bool) -> Next {
+fn stop_step(world: &World<'_>, id: &ReplicaId, memory: &ReplicaMemory, container: &Container, remove: bool) -> Next {
     // The backoff after a failure delays the container's next start, but not its removal.
     let between_runs = memory.next_attempt_ms.is_some();
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms && !(remove && between_runs)) {
@@ -382,7 +385,7 @@ fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Con
     let Some(&since) = memory.withdrawing.get(&container.id) else {
         return Next::Step(Step::Withdraw { container: container.id.clone() });
     };
-    let routed = world.facts.reporting || is_routed(world.records.committed.get(id).copied(), container);
+    let routed = world.facts.is_reporting || is_routed(world.records.committed.get(id).copied(), container);
     if routed && since + WITHDRAW_TIMEOUT_MS > world.facts.now.mono_ms {
         return Next::At(since + WITHDRAW_TIMEOUT_MS);
     }

@@ -31,7 +31,7 @@ impl ProbeLabel {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum CheckKind {
     Ready,
     Alive,
 }
@@ -65,24 +65,24 @@ impl Prober {
     }
 
     /// Returns the next check to run, and when it is due.
-    pub(crate) fn next(&self) -> Option<(Kind, &Check, u64)> {
-        let ready = self.probe.ready.as_ref().map(|check| (Kind::Ready, check, self.ready.due_ms));
-        let alive = self.probe.alive.as_ref().map(|check| (Kind::Alive, check, self.alive.due_ms));
+    pub(crate) fn next(&self) -> Option<(CheckKind, &Check, u64)> {
+        let ready = self.probe.ready.as_ref().map(|check| (CheckKind::Ready, check, self.ready.due_ms));
+        let alive = self.probe.alive.as_ref().map(|check| (CheckKind::Alive, check, self.alive.due_ms));
         ready.into_iter().chain(alive).min_by_key(|(.., due_ms)| *due_ms)
     }
 
-    pub(crate) fn record(&mut self, kind: Kind, result: Result<(), String>, now_ms: u64) {
+    pub(crate) fn record(&mut self, kind: CheckKind, result: Result<(), String>, now_ms: u64) {
         let in_start_period = now_ms < self.started_ms.saturating_add(self.probe.start_period_ms);
         let (check, state) = match kind {
-            Kind::Ready => (&self.probe.ready, &mut self.ready),
-            Kind::Alive => (&self.probe.alive, &mut self.alive),
+            CheckKind::Ready => (&self.probe.ready, &mut self.ready),
+            CheckKind::Alive => (&self.probe.alive, &mut self.alive),
         };
         let Some(check) = check else { return };
         state.has_passed |= result.is_ok();
         let is_starting = in_start_period && !state.has_passed;
         state.failures = if result.is_ok() || is_starting { 0 } else { state.failures.saturating_add(1) };
         state.reason = result.err().unwrap_or_default();
-        let use_start_interval = is_starting && kind == Kind::Ready;
+        let use_start_interval = is_starting && kind == CheckKind::Ready;
         state.due_ms =
             now_ms + if use_start_interval { check.interval_ms.min(START_INTERVAL_MS) } else { check.interval_ms };
     }

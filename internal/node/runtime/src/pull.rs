@@ -40,7 +40,7 @@ pub(crate) enum PullError {
         image: String,
     },
     /// The registry or Docker rejected the pull.
-    #[error("cannot pull image {image:?}: {source}{}", advice(.image, .source))]
+    #[error("cannot pull image {image:?}: {source}{}", auth_hint(.image, .source))]
     Failed {
         /// The image reference.
         image: String,
@@ -65,7 +65,7 @@ impl From<PullError> for UserError {
 
 /// Returns a hint for an authentication failure. Docker's message does not reveal that the node's own `docker login` is
 /// not used.
-fn advice(image: &str, error: &EngineError) -> String {
+fn auth_hint(image: &str, error: &EngineError) -> String {
     match RegistryCredential::registry_of(image) {
         Some(registry) if error.is_auth_failure() => {
             format!("; if the image is private, store credentials with `jaco registry login {registry}`")
@@ -195,20 +195,20 @@ impl Pulls {
         let progressed = Arc::new(tokio::sync::Notify::new());
         let sink: ProgressSink = {
             let (progress, progressed) = (Arc::clone(&progress), Arc::clone(&progressed));
-            Arc::new(move |now| {
-                *progress.lock().unwrap_or_else(PoisonError::into_inner) = now;
+            Arc::new(move |latest| {
+                *progress.lock().unwrap_or_else(PoisonError::into_inner) = latest;
                 progressed.notify_one();
             })
         };
         let images = Arc::clone(&self.images);
         let finished_at = Arc::new(OnceLock::new());
-        let end = Arc::clone(&finished_at);
+        let finish_time = Arc::clone(&finished_at);
         let result = async move {
             let outcome = match &request.pinned {
                 Some(pinned) => pull_pinned(&images, &request, pinned, auth, sink).await.map(|()| None),
                 None => pull_by_policy(&images, request, auth, sink, progressed).await,
             };
-            end.get_or_init(Instant::now);
+            finish_time.get_or_init(Instant::now);
             outcome
         };
         SharedPull { result: result.boxed().shared(), progress, finished_at }
@@ -223,7 +223,7 @@ async fn pull_pinned(
     sink: ProgressSink,
 ) -> Result<(), PullError> {
     let image = || request.image.clone();
-    if images.has(pinned).await.map_err(|source| PullError::Failed { image: image(), source })? {
+    if images.has_image(pinned).await.map_err(|source| PullError::Failed { image: image(), source })? {
         return Ok(());
     }
     if !pinned.may_be_pulled {
@@ -249,13 +249,13 @@ async fn pull_by_policy(
 ) -> Outcome {
     let image = request.image.clone();
     let failed = |source| PullError::Failed { image: image.clone(), source };
-    let local = match request.policy {
+    let has_local_image = match request.policy {
         PullKind::Always => false,
         PullKind::PreferRemote | PullKind::Missing | PullKind::Never => {
             images.engine.image(&request.image).await.map_err(failed)?.is_some()
         }
     };
-    match (request.policy, local) {
+    match (request.policy, has_local_image) {
         (PullKind::Missing | PullKind::Never, true) => return Ok(None),
         (PullKind::Never, false) => return Err(PullError::Absent { image }),
         (PullKind::Always | PullKind::PreferRemote, _) | (PullKind::Missing, false) => {}
@@ -263,12 +263,12 @@ async fn pull_by_policy(
     let reference = with_tag(&request.image);
     let pull =
         tokio::time::timeout(PULL_TIMEOUT, images.pull(&reference, None, request.platform.as_deref(), auth, sink));
-    let timed_out = |bound: Duration| EngineError::Timeout {
+    let timed_out = |timeout_duration: Duration| EngineError::Timeout {
         operation: format!("pull {}", request.image),
-        seconds: bound.as_secs(),
+        seconds: timeout_duration.as_secs(),
     };
     let no_progress = async {
-        if tokio::time::timeout(FIRST_PROGRESS_TIMEOUT, progressed.notified()).await.is_ok() || !local {
+        if tokio::time::timeout(FIRST_PROGRESS_TIMEOUT, progressed.notified()).await.is_ok() || !has_local_image {
             std::future::pending::<()>().await;
         }
     };
@@ -277,7 +277,7 @@ async fn pull_by_policy(
         () = no_progress => Err(timed_out(FIRST_PROGRESS_TIMEOUT)),
     };
     match result {
-        Err(error) if local && !error.is_unreachable() => {
+        Err(error) if has_local_image && !error.is_unreachable() => {
             tracing::warn!(image = %request.image, %error, "the image was not pulled; the local copy is used");
             Ok(None)
         }
@@ -298,7 +298,7 @@ fn digest_at_registry(tag: &str, names: &[String]) -> Option<String> {
 
 /// Resolves a tag in its registry. The error is a message for users.
 pub(crate) async fn look_up(engine: &dyn Engine, tag: &str, auth: Option<RegistryAuth>) -> Result<ImageInfo, String> {
-    engine.look_up(&with_tag(tag), auth).await.map_err(|error| format!("{error}{}", advice(tag, &error)))
+    engine.look_up(&with_tag(tag), auth).await.map_err(|error| format!("{error}{}", auth_hint(tag, &error)))
 }
 
 /// Appends `:latest` to a reference without a tag or digest, because Docker would otherwise pull every tag of the

@@ -40,13 +40,13 @@ use crate::images::{ImageOptions, NodeImages};
 use crate::lease::{Exclusive, StartGate};
 use crate::network::Networks;
 use crate::port_probe::{self, PortProbe};
-use crate::probe::attempt::{self, Attempt};
+use crate::probe::attempt::{self, CheckRunner};
 use crate::progress::{ProgressTable, Stats};
 use crate::pull::Pulls;
 use crate::specs::{NoDecryption, SpecDecryptor};
 use crate::stored_logs::{NoStoredLogs, StoredLogs};
 use crate::traffic::{NoTraffic, Traffic};
-use crate::usage::{Machine, NodeUsage, UsageMeter, UsagePeriod};
+use crate::usage::{HostCountersFn, NodeUsage, UsageMeter, UsagePeriod};
 
 pub use compose::{ComposeUse, ComposeVolume};
 pub use exec::{ExecHandle, Execution};
@@ -81,7 +81,7 @@ pub struct Options {
     /// Checks the ports of a container during health verification.
     pub probe_port: PortProbe,
     /// Runs probe checks.
-    pub attempt: Attempt,
+    pub check_runner: CheckRunner,
     /// The maximum number of concurrent container creations and starts.
     pub max_concurrent_starts: usize,
     /// The interval between full container listings when nothing else happens.
@@ -93,7 +93,7 @@ pub struct Options {
     /// Host paths that any deployment may bind mount on this node, normalized by [`jaco_types::node_path`].
     pub allowed_binds: BTreeSet<String>,
     /// Reads the resource usage of the entire host.
-    pub machine: Machine,
+    pub host_counters: HostCountersFn,
     /// Project files and secrets.
     pub files: FileOptions,
     /// The image store.
@@ -115,14 +115,14 @@ impl Options {
             logs: Arc::new(NoStoredLogs),
             drain_timeout: Duration::from_secs(10),
             probe_port: port_probe::tcp(),
-            attempt: attempt::over_network(),
+            check_runner: attempt::network_check_runner(),
             max_concurrent_starts: 8,
             default_monitor: Duration::from_secs(10),
             resync_interval: Duration::from_secs(30),
             report_interval: Duration::from_millis(200),
             exclusive: None,
             allowed_binds: BTreeSet::new(),
-            machine: || None,
+            host_counters: || None,
             files: FileOptions::default(),
             images: ImageOptions::default(),
         }
@@ -153,14 +153,14 @@ pub(crate) struct Shared {
     pub(crate) report_interval: Duration,
     pub(crate) exclusive: Option<Exclusive>,
     pub(crate) reconciled: AtomicBool,
-    attempt: Attempt,
-    machine: Machine,
+    check_runner: CheckRunner,
+    host_counters: HostCountersFn,
     usage: UsageMeter,
     interventions: watch::Sender<interventions::Interventions>,
     frozen: freeze::FrozenContainers,
     shutdown: watch::Sender<shutdown::Shutdown>,
     /// The daemon-managed directories that containers mount, or `None` until all containers are known.
-    mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
+    mounted_directories: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
     /// The containers' anonymous volumes and writable file mounts, or `None` until all containers are known.
     all_mounts: watch::Sender<Option<Vec<DataMounts>>>,
 }
@@ -186,13 +186,13 @@ impl Runtime {
             store: Arc::clone(&options.store),
             specs: Arc::clone(&options.specs),
             node: options.node,
-            writing: Default::default(),
-            volume_commands: Default::default(),
+            write_locks: Default::default(),
+            command_locks: Default::default(),
             pre_backups: Default::default(),
-            has_listed: Default::default(),
+            has_listed_volumes: Default::default(),
             compose_projects: Default::default(),
-            running_hours: Default::default(),
-            cached: Default::default(),
+            uptime_hours: Default::default(),
+            cached_copies: Default::default(),
         };
         let runner = StepRunner {
             files,
@@ -204,7 +204,7 @@ impl Runtime {
             logs: options.logs,
             drain_timeout: options.drain_timeout,
             probe_port: options.probe_port,
-            starts: Semaphore::new(options.max_concurrent_starts.max(1)),
+            start_permits: Semaphore::new(options.max_concurrent_starts.max(1)),
             progress: ProgressTable::default(),
             stats: Arc::new(Stats::default()),
             sequence: AtomicU64::new(1),
@@ -226,23 +226,23 @@ impl Runtime {
                 report_interval: options.report_interval,
                 exclusive: options.exclusive,
                 reconciled: AtomicBool::new(false),
-                machine: options.machine,
-                attempt: options.attempt,
+                host_counters: options.host_counters,
+                check_runner: options.check_runner,
                 usage: UsageMeter::default(),
                 interventions: watch::Sender::default(),
                 frozen: freeze::FrozenContainers::default(),
                 shutdown: watch::Sender::default(),
-                mounted: watch::Sender::default(),
+                mounted_directories: watch::Sender::default(),
                 all_mounts: watch::Sender::default(),
             }),
         }
     }
 
     /// Reconciles this node's containers until `stop` is canceled or an error occurs. The containers keep running
-    /// afterward, and the next call adopts them. Must not run concurrently with itself. `pulse` beats at least once per
+    /// afterward, and the next call adopts them. Must not run concurrently with itself. `heartbeat` beats at least once per
     /// resync interval.
-    pub async fn run(&self, stop: CancellationToken, pulse: TaskHeartbeat) -> Result<(), RuntimeError> {
-        reconciler::Reconciler::new(Arc::clone(&self.shared)).run(stop, pulse).await
+    pub async fn run(&self, stop: CancellationToken, heartbeat: TaskHeartbeat) -> Result<(), RuntimeError> {
+        reconciler::Reconciler::new(Arc::clone(&self.shared)).run(stop, heartbeat).await
     }
 
     /// Whether, as of the last pass, Docker responds and no undesired container is running on this node. Heartbeats
@@ -282,7 +282,7 @@ impl Runtime {
     pub async fn store_pulled_images(&self) {
         loop {
             self.shared.images.store_pulled().await;
-            self.shared.images.pulled.notified().await;
+            self.shared.images.push_pending.notified().await;
         }
     }
 
@@ -297,7 +297,11 @@ impl Runtime {
         let shared = &self.shared;
         let is_mounted = |path: &std::path::Path| {
             !shared.interventions.borrow().one_offs.is_empty()
-                || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
+                || shared
+                    .mounted_directories
+                    .borrow()
+                    .as_ref()
+                    .is_none_or(|mounted_directories| mounted_directories.contains(path))
         };
         let files = &shared.runner.files;
         let thawed = shared.end_leftover_freeze().await;
@@ -345,19 +349,19 @@ impl Runtime {
     /// Returns the current resource usage of this node and its containers. Takes up to a few seconds if there is no
     /// recent measurement.
     pub async fn usage(&self) -> NodeUsage {
-        self.shared.usage.measure(&self.shared.runner.engine, self.shared.machine, &self.own_containers()).await
+        self.shared.usage.measure(&self.shared.runner.engine, self.shared.host_counters, &self.local_containers()).await
     }
 
     /// Returns the resource usage since the last call with this period.
     pub async fn usage_in(&self, period: &mut UsagePeriod) -> NodeUsage {
-        period.end(&self.shared.runner.engine, self.shared.machine, &self.own_containers()).await
+        period.end(&self.shared.runner.engine, self.shared.host_counters, &self.local_containers()).await
     }
 
     /// Returns the container of each replica on this node. Finished replicas are skipped, to avoid pointless Docker
     /// calls.
-    fn own_containers(&self) -> std::collections::BTreeMap<jaco_types::ReplicaId, String> {
+    fn local_containers(&self) -> std::collections::BTreeMap<jaco_types::ReplicaId, String> {
         let view = self.shared.store.view();
-        let own = view.on_node::<ReplicaObserved>(self.shared.node).filter(|replica| !replica.has_ended());
-        own.filter_map(|replica| Some((replica.id.clone(), replica.container_id.clone()?))).collect()
+        let local_replicas = view.on_node::<ReplicaObserved>(self.shared.node).filter(|replica| !replica.has_ended());
+        local_replicas.filter_map(|replica| Some((replica.id.clone(), replica.container_id.clone()?))).collect()
     }
 }

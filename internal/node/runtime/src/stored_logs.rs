@@ -7,7 +7,7 @@ use jaco_types::{DeploymentName, LoggedContainer, ServiceName, label};
 
 use crate::engine::Container;
 use crate::labels::replica_of;
-use crate::plan::{Records, owner_of};
+use crate::plan::{NodeRecords, owner_of};
 
 /// The component of the daemon that stores container logs.
 pub trait StoredLogs: Send + Sync + 'static {
@@ -31,7 +31,7 @@ impl StoredLogs for NoStoredLogs {
 }
 
 /// Returns the replica containers that have been started, excluding those of `jaco run`.
-pub(crate) fn logged(records: &Records<'_>, containers: &BTreeMap<String, Container>) -> Vec<LoggedContainer> {
+pub(crate) fn logged(records: &NodeRecords<'_>, containers: &BTreeMap<String, Container>) -> Vec<LoggedContainer> {
     let logged = |container: &Container| {
         Some(LoggedContainer {
             id: container.id.clone(),
@@ -49,7 +49,7 @@ pub(crate) fn logged(records: &Records<'_>, containers: &BTreeMap<String, Contai
 
 /// Returns the revision that a container serves, which advances with every revision that leaves its settings unchanged.
 /// Returns `None` for a container that is being replaced or removed.
-fn revision_of(records: &Records<'_>, container: &Container) -> Option<u64> {
+fn revision_of(records: &NodeRecords<'_>, container: &Container) -> Option<u64> {
     let desired = &records.wanted.get(&owner_of(&records.wanted, container)?)?.desired;
     (desired.spec_hash.to_string() == container.label(label::SPEC_HASH)).then_some(desired.revision)
 }

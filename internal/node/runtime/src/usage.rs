@@ -51,19 +51,19 @@ pub struct Usage {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct NodeUsage {
     /// The usage of the entire host, or `None` if its counters cannot be read.
-    pub machine: Option<Usage>,
+    pub host: Option<Usage>,
     /// The running containers, by replica.
     pub replicas: BTreeMap<ReplicaId, Usage>,
 }
 
 /// Reads the host's counters.
-pub type Machine = fn() -> Option<Counters>;
+pub type HostCountersFn = fn() -> Option<Counters>;
 
 type TimedCounters = (Instant, Counters);
 
 #[derive(Debug, Clone, Default)]
 struct Sample {
-    machine: Option<TimedCounters>,
+    host: Option<TimedCounters>,
     /// Keyed by container ID, because the counters of a replica's next container start at zero.
     containers: BTreeMap<String, TimedCounters>,
 }
@@ -76,7 +76,7 @@ impl Sample {
 }
 
 #[derive(Debug)]
-struct Measured {
+struct CachedUsage {
     at: Instant,
     /// IDs of the containers whose measurement was requested.
     requested: BTreeSet<String>,
@@ -86,14 +86,14 @@ struct Measured {
 
 /// Measures resource usage, and caches the last measurement.
 #[derive(Debug, Default)]
-pub(crate) struct UsageMeter(Mutex<Option<Measured>>);
+pub(crate) struct UsageMeter(Mutex<Option<CachedUsage>>);
 
 impl UsageMeter {
     /// Measures the host and these containers, which are keyed by replica.
     pub(crate) async fn measure(
         &self,
         engine: &Arc<dyn Engine>,
-        machine: Machine,
+        host: HostCountersFn,
         containers: &BTreeMap<ReplicaId, String>,
     ) -> NodeUsage {
         let mut last = self.0.lock().await;
@@ -105,16 +105,16 @@ impl UsageMeter {
         if let Some(measured) = cached.filter(|measured| measured.at.elapsed() < RESULT_TTL) {
             return measured.usage.clone();
         }
-        let first = sample(engine, machine, containers).await;
+        let first = sample(engine, host, containers).await;
         let (before, sample) = match cached.filter(|measured| measured.sample.covers(&first)) {
             Some(measured) => (measured.sample.clone(), first),
             None => {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                (first, sample(engine, machine, containers).await)
+                (first, sample(engine, host, containers).await)
             }
         };
         let usage = usage(&before, &sample, containers);
-        *last = Some(Measured { at: Instant::now(), requested, sample, usage: usage.clone() });
+        *last = Some(CachedUsage { at: Instant::now(), requested, sample, usage: usage.clone() });
         usage
     }
 }
@@ -129,10 +129,10 @@ impl UsagePeriod {
     pub(crate) async fn end(
         &mut self,
         engine: &Arc<dyn Engine>,
-        machine: Machine,
+        host: HostCountersFn,
         containers: &BTreeMap<ReplicaId, String>,
     ) -> NodeUsage {
-        let mut before = std::mem::replace(&mut self.0, sample(engine, machine, containers).await);
+        let mut before = std::mem::replace(&mut self.0, sample(engine, host, containers).await);
         for (container, counted) in &self.0.containers {
             before.containers.entry(container.clone()).or_insert(*counted);
         }
@@ -140,7 +140,7 @@ impl UsagePeriod {
     }
 }
 
-async fn sample(engine: &Arc<dyn Engine>, machine: Machine, containers: &BTreeMap<ReplicaId, String>) -> Sample {
+async fn sample(engine: &Arc<dyn Engine>, host: HostCountersFn, containers: &BTreeMap<ReplicaId, String>) -> Sample {
     let counted = stream::iter(containers.values().cloned()).map(|container| async move {
         let counters = tokio::time::timeout(COUNTERS_TIMEOUT, engine.counters(&container)).await;
         // A container that has exited in the meantime uses nothing. The reconciler reports an unresponsive Docker
@@ -149,14 +149,14 @@ async fn sample(engine: &Arc<dyn Engine>, machine: Machine, containers: &BTreeMa
         Some((container, (Instant::now(), counters)))
     });
     let containers = counted.buffer_unordered(MAX_CONCURRENT_READS).filter_map(std::future::ready).collect().await;
-    Sample { machine: machine().map(|counters| (Instant::now(), counters)), containers }
+    Sample { host: host().map(|counters| (Instant::now(), counters)), containers }
 }
 
 fn usage(before: &Sample, after: &Sample, containers: &BTreeMap<ReplicaId, String>) -> NodeUsage {
     let container_usage =
         |container: &String| Some(between(before.containers.get(container)?, after.containers.get(container)?));
     NodeUsage {
-        machine: before.machine.as_ref().zip(after.machine.as_ref()).map(|(before, after)| between(before, after)),
+        host: before.host.as_ref().zip(after.host.as_ref()).map(|(before, after)| between(before, after)),
         replicas: containers
             .iter()
             .filter_map(|(id, container)| Some((id.clone(), container_usage(container)?)))
@@ -165,8 +165,8 @@ fn usage(before: &Sample, after: &Sample, containers: &BTreeMap<ReplicaId, Strin
 }
 
 /// Returns the usage between two samples.
-fn between((then, before): &TimedCounters, (now, after): &TimedCounters) -> Usage {
-    let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
+fn between((before_time, before): &TimedCounters, (after_time, after): &TimedCounters) -> Usage {
+    let seconds = after_time.duration_since(*before_time).as_secs_f64().max(0.001);
     // A counter that decreased has been reset to zero.
     let per_second = |before: u64, after: u64| (after.saturating_sub(before) as f64 / seconds) as u64;
     Usage {
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
     use crate::engine::fake::FakeEngine;
 
-    fn machine() -> Option<Counters> {
+    fn host() -> Option<Counters> {
         Some(Counters { memory_bytes: 7, ..Counters::default() })
     }
 
@@ -211,12 +211,12 @@ mod tests {
             BTreeMap::from([(replica("shop-web-0"), "c1".to_owned()), (replica("shop-web-1"), "gone".to_owned())]);
         let meter = UsageMeter::default();
         let known = containers.clone();
-        let measure = async || meter.measure(&engine, machine, &known).await;
+        let measure = async || meter.measure(&engine, host, &known).await;
         let usage = measure().await;
         assert_eq!(begin.elapsed(), SAMPLE_INTERVAL);
         let expected = Usage { cpus: 0.5, memory_bytes: 10 << 20, sent_per_second: 1000, ..Usage::default() };
         assert_eq!(usage.replicas, BTreeMap::from([(replica("shop-web-0"), expected)]));
-        assert_eq!(usage.machine.unwrap().memory_bytes, 7);
+        assert_eq!(usage.host.unwrap().memory_bytes, 7);
 
         measure().await;
         assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "the same answer for those who ask at once");
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "it is too old now");
         containers.insert(replica("shop-web-2"), "new".to_owned());
         let begin = Instant::now();
-        meter.measure(&engine, machine, &containers).await;
+        meter.measure(&engine, host, &containers).await;
         assert_eq!(begin.elapsed(), SAMPLE_INTERVAL, "it has none of a new container");
     }
 
@@ -246,9 +246,9 @@ mod tests {
         }));
         let replica = |number: u32| (ReplicaId::new(format!("shop-web-{number}")).unwrap(), format!("c{number}"));
         let mut period = UsagePeriod::default();
-        assert_eq!(period.end(&engine, machine, &[replica(0)].into()).await.machine, None);
+        assert_eq!(period.end(&engine, host, &[replica(0)].into()).await.host, None);
         tokio::time::advance(SAMPLE_TTL * 3).await;
-        let usage = period.end(&engine, machine, &[replica(0), replica(1)].into()).await;
+        let usage = period.end(&engine, host, &[replica(0), replica(1)].into()).await;
         let values = Vec::from_iter(usage.replicas.values().map(|used| (used.memory_bytes, used.written_per_second)));
         assert_eq!(values, [(5, 10), (5, 0)]);
     }
@@ -261,9 +261,9 @@ mod tests {
         let containers = BTreeMap::from([(ReplicaId::new("shop-web-0").unwrap(), "c1".to_owned())]);
         let meter = UsageMeter::default();
         fake.state().counters = Some(Box::new(|_| None));
-        assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 0);
+        assert_eq!(meter.measure(&engine, host, &containers).await.replicas.len(), 0);
         fake.state().counters = Some(Box::new(|_| Some(Counters::default())));
         tokio::time::advance(RESULT_TTL * 2).await;
-        assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 1);
+        assert_eq!(meter.measure(&engine, host, &containers).await.replicas.len(), 1);
     }
 }

@@ -30,7 +30,7 @@ pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineErr
     for removed in futures_util::future::join_all(removals).await {
         keep_first_error(&mut first_error, removed);
     }
-    for label in [label::CLUSTER_ID, label::SANDBOXES_OF] {
+    for label in [label::CLUSTER_ID, label::SANDBOX_CLUSTER_ID] {
         for network in engine.networks(label, cluster_id).await? {
             keep_first_error(&mut first_error, engine.remove_network(&network.id).await);
         }

@@ -89,8 +89,8 @@ pub(crate) enum VerificationError {
     WrongSignature { dir: String, cause: minisign_verify::Error },
     #[error("the signature does not belong to a JACO release")]
     NoRelease,
-    #[error("this node requires the release tarball {needed}, not {named}")]
-    WrongTarball { needed: String, named: String },
+    #[error("this node requires the release tarball {needed}, not {requested}")]
+    WrongTarball { needed: String, requested: String },
     #[error("the release does not include {name}")]
     NotListed { name: String },
     #[error("{name} does not match its signed digest")]
@@ -263,12 +263,12 @@ impl From<ClusterError> for UserError {
             ClusterError::Reported(error) => error,
             ClusterError::AtNode { hostname, is_first, cause } => {
                 let cause = UserError::from(*cause);
-                let others = if is_first {
+                let other_nodes_note = if is_first {
                     "No other node was changed"
                 } else {
                     "The nodes that were already upgraded keep the new release"
                 };
-                let message = format!("{hostname}: {}. {others}", cause.message);
+                let message = format!("{hostname}: {}. {other_nodes_note}", cause.message);
                 UserError { message, ..cause }.with("hostname", hostname)
             }
         }

@@ -56,8 +56,8 @@ impl HealthCheck<'_> {
             if !is_still_running(machine, &invocation_id).await {
                 return Err(HealthCheckError::Exited(exit_reason(machine).await));
             }
-            if let Some(found) = self.probe(machine).await? {
-                *last_failure = found;
+            if let Some(failure) = self.probe(machine).await? {
+                *last_failure = failure;
                 stable_since = Instant::now();
             }
         }

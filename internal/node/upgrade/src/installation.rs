@@ -51,13 +51,13 @@ impl<'a> Installation<'a> {
     /// Returns the version of the installed `jacod`, which may differ from the running version.
     pub(crate) async fn version(&self, programs: &impl CommandRunner) -> Result<String, InstallationError> {
         let binary = self.layout.daemon();
-        let version = run_daemon(programs, &binary, "--version").await;
+        let version = run_jacod(programs, &binary, "--version").await;
         version.map_err(|cause| InstallationError::CannotRun { program: binary, cause })
     }
 
     /// Returns the version of `jacod.prev`, or `None` if it is missing or cannot run.
     pub(crate) async fn previous_version(&self, programs: &impl CommandRunner) -> Option<String> {
-        run_daemon(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
+        run_jacod(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
     }
 
     /// Replaces the binaries and units with those in the tarball for `version`.
@@ -74,7 +74,7 @@ impl<'a> Installation<'a> {
         let mut staged = self.stage(tarball).map_err(InstallationError::Preparation)?;
         // Rename `jacod` last, because a later upgrade checks its `.new` and `.prev` files to detect an interruption.
         staged.put_last("jacod");
-        if let Err(cause) = run_daemon(programs, &staged_path(&self.layout.daemon()), "config").await {
+        if let Err(cause) = run_jacod(programs, &staged_path(&self.layout.daemon()), "config").await {
             return Err(InstallationError::Incompatible { version: version.to_owned(), cause });
         }
         let can_roll_back = previous_path(&self.layout.daemon()).exists();
@@ -100,14 +100,14 @@ impl<'a> Installation<'a> {
     }
 
     fn stage(&self, tarball: &VerifiedFile) -> io::Result<Staged> {
-        let Layout { bin_dir: programs, unit_dir: units, .. } = self.layout;
+        let Layout { bin_dir, unit_dir, .. } = self.layout;
         let mut staged = Staged::default();
         for_each_file(tarball, |path, content| {
             if let Ok(name) = path.strip_prefix("bin") {
-                staged.add(programs.join(name), 0o755, content)?;
+                staged.add(bin_dir.join(name), 0o755, content)?;
             } else if let Ok(name) = path.strip_prefix("lib/systemd/system") {
-                let unit = io::read_to_string(content)?.replace(TARBALL_BIN, &format!("{}/", programs.display()));
-                staged.add(units.join(name), 0o644, &mut unit.as_bytes())?;
+                let unit = io::read_to_string(content)?.replace(TARBALL_BIN, &format!("{}/", bin_dir.display()));
+                staged.add(unit_dir.join(name), 0o644, &mut unit.as_bytes())?;
             }
             Ok(())
         })?;
@@ -115,7 +115,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Replaces man pages and shell completions. They have no `.prev` files, so this runs after the health check.
-    pub(crate) fn replace_documents(&self, tarball: &VerifiedFile) -> io::Result<()> {
+    pub(crate) fn replace_docs_and_completions(&self, tarball: &VerifiedFile) -> io::Result<()> {
         let prefix = self.layout.bin_dir.with_file_name("");
         let mut staged = Staged::default();
         for_each_file(tarball, |path, content| {
@@ -136,7 +136,7 @@ impl<'a> Installation<'a> {
     }
 }
 
-async fn run_daemon(programs: &impl CommandRunner, daemon: &Path, argument: &str) -> io::Result<String> {
+async fn run_jacod(programs: &impl CommandRunner, daemon: &Path, argument: &str) -> io::Result<String> {
     let mut command = Command::new(daemon);
     command.arg(argument);
     programs.output(command, QUERY_TIMEOUT).await

@@ -63,7 +63,9 @@ impl Release {
         if let Some(named) = named_tarball
             && named != release.tarball()
         {
-            return Err(VerificationError::WrongTarball { needed: release.tarball(), named: named.to_owned() }.into());
+            return Err(
+                VerificationError::WrongTarball { needed: release.tarball(), requested: named.to_owned() }.into()
+            );
         }
         Ok(release)
     }

@@ -24,8 +24,8 @@ pub(crate) struct DaemonStatus {
 
 impl DaemonStatus {
     pub(crate) async fn query(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
-        let (own, cluster) = daemon.status(CALL_TIMEOUT).await?;
-        Ok(DaemonStatus::new(own, &cluster))
+        let (local_node, cluster) = daemon.status(CALL_TIMEOUT).await?;
+        Ok(DaemonStatus::new(local_node, &cluster))
     }
 
     /// Retries the query, to give a starting daemon time to respond.
@@ -40,15 +40,15 @@ impl DaemonStatus {
         }
     }
 
-    fn new(own: NodeStatusResponse, cluster: &ClusterStatusResponse) -> DaemonStatus {
+    fn new(local_node: NodeStatusResponse, cluster: &ClusterStatusResponse) -> DaemonStatus {
         // The leader writes the version to the node's record, so a matching version proves that the leader receives
         // this daemon's heartbeats. If the host was renamed after joining, no record matches and the check passes.
-        let mut own_records = cluster.nodes.iter().filter(|node| node.hostname == own.hostname);
-        let is_registered = own_records.all(|node| node.version == own.version);
+        let mut local_records = cluster.nodes.iter().filter(|node| node.hostname == local_node.hostname);
+        let is_registered = local_records.all(|node| node.version == local_node.version);
         DaemonStatus {
-            is_ready: cluster.quorum && is_registered && is_operational(own.status()),
+            is_ready: cluster.quorum && is_registered && is_operational(local_node.status()),
             feature_level: cluster.initialized.then_some(cluster.feature_level),
-            version: own.version,
+            version: local_node.version,
         }
     }
 }
@@ -81,12 +81,12 @@ mod tests {
             (NodeState::Ready, true, "a", "1", false),
             (NodeState::Ready, true, "name-at-the-join", "1", true),
         ] {
-            let mut own = NodeStatusResponse { hostname: "a".into(), version: "2".into(), ..Default::default() };
-            own.set_status(state);
+            let mut local_node = NodeStatusResponse { hostname: "a".into(), version: "2".into(), ..Default::default() };
+            local_node.set_status(state);
             let listed =
                 NodeInfo { hostname: listed_name.into(), version: listed_version.into(), ..Default::default() };
             let cluster = ClusterStatusResponse { quorum, nodes: vec![listed], ..Default::default() };
-            let status = DaemonStatus::new(own, &cluster);
+            let status = DaemonStatus::new(local_node, &cluster);
             assert_eq!(status.is_ready, is_ready, "{state:?}, {quorum}, {listed_name} {listed_version}");
             assert_eq!(status.feature_level, None);
         }

@@ -265,7 +265,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
     ) -> Result<(), UpgradeError> {
         self.installation.replace(tarball, version, installed, self.machine).await?;
         self.restart().await?;
-        if let Err(error) = self.installation.replace_documents(tarball) {
+        if let Err(error) = self.installation.replace_docs_and_completions(tarball) {
             self.machine.warn(&format!("cannot update the man pages and shell completions: {error}"));
         }
         Ok(())

@@ -27,7 +27,7 @@ pub enum Command {
         /// Same as [`AlertSilence::subject`].
         subject: String,
         /// The duration; zero ends the silence.
-        length: Duration,
+        duration: Duration,
     },
 }
 
@@ -53,11 +53,11 @@ impl Command {
                     .audit("alert_target_remove", [("target", name.as_str())])
                     .delete::<AlertTarget>(name.clone());
             }
-            Command::Silence { subject, length } if length.is_zero() => {
+            Command::Silence { subject, duration } if duration.is_zero() => {
                 end_silence(&mut transaction, view, subject, now_ms)?
             }
-            Command::Silence { subject, length } => {
-                let until_ms = now_ms + check_length(*length)?;
+            Command::Silence { subject, duration } => {
+                let until_ms = now_ms + check_duration(*duration)?;
                 let silence = AlertSilence { subject: subject.clone(), until_ms, identity: identity.to_owned() };
                 begin_silence(&mut transaction, view, silence, now_ms)?;
             }
@@ -114,11 +114,11 @@ pub(crate) fn record_tests(
     if transaction.is_empty() { None } else { Some(transaction) }
 }
 
-fn check_length(length: Duration) -> Result<u64, AlertError> {
-    if length > MAX_SILENCE {
+fn check_duration(duration: Duration) -> Result<u64, AlertError> {
+    if duration > MAX_SILENCE {
         return Err(AlertError::SilenceTooLong);
     }
-    Ok(length.as_millis() as u64)
+    Ok(duration.as_millis() as u64)
 }
 
 fn begin_silence(

@@ -36,7 +36,7 @@ pub(crate) enum AlertError {
         shortened(.0)
     )]
     UnknownSubject(String),
-    #[error("there is no silence for {}; specify the subject as shown by `jaco alert list`", covered_by(.0))]
+    #[error("there is no silence for {}; specify the subject as shown by `jaco alert list`", silence_scope(.0))]
     NoSuchSilence(String),
 }
 
@@ -45,7 +45,7 @@ fn shortened(name: &str) -> String {
     name.split("://").next().unwrap_or_default().chars().take(100).collect()
 }
 
-fn covered_by(subject: &str) -> String {
+fn silence_scope(subject: &str) -> String {
     if subject == AlertSilence::ALL { "all alerts".to_owned() } else { format!("{:?}", shortened(subject)) }
 }
 

@@ -41,7 +41,7 @@ pub struct Message {
 pub(crate) fn cluster_name(view: &View) -> String {
     let Some(cluster) = view.cluster() else { return String::new() };
     let length = if cluster.name == cluster.cluster_id { 8 } else { 40 };
-    cluster.name.chars().filter(|letter| !letter.is_control()).take(length).collect()
+    cluster.name.chars().filter(|c| !c.is_control()).take(length).collect()
 }
 
 /// Whether the cluster was restored from a backup. The original cluster may still be running, with the same name and

@@ -44,7 +44,7 @@ pub(crate) struct Outbox {
     /// The number of the last processed test, by target.
     pub(crate) tests: BTreeMap<String, u64>,
     /// Whether `failures` or `tests` differ from the stored state.
-    pub(crate) is_changed: bool,
+    pub(crate) is_dirty: bool,
     states: BTreeMap<String, SendState>,
     sending: JoinSet<(Delivery, Result<(), DeliveryError>)>,
 }
@@ -56,11 +56,11 @@ impl Outbox {
 
     /// Discards the state of all targets other than `targets`.
     pub(crate) fn retain(&mut self, targets: &BTreeSet<String>) {
-        let before = self.failures.len();
+        let previous = self.failures.len();
         self.failures.retain(|target, _| targets.contains(target));
         self.states.retain(|target, _| targets.contains(target));
         self.tests.retain(|target, _| targets.contains(target));
-        self.is_changed |= self.failures.len() != before;
+        self.is_dirty |= self.failures.len() != previous;
     }
 
     /// Processes a test result like a delivery. A successful test ends the retry backoff, because an operator has fixed
@@ -69,7 +69,7 @@ impl Outbox {
         if self.tests.insert(target.to_owned(), test.number) == Some(test.number) {
             return;
         }
-        self.is_changed = true;
+        self.is_dirty = true;
         if let Some(reason) = test.failure.clone() {
             self.failures.entry(target.to_owned()).or_insert(DeliveryFailure {
                 reason,
@@ -84,8 +84,9 @@ impl Outbox {
     }
 
     pub(crate) fn is_ready_for(&self, target: &str) -> bool {
-        let waits = |state: &SendState| state.is_sending || state.not_before.is_some_and(|time| Instant::now() < time);
-        !self.states.get(target).is_some_and(waits)
+        let is_blocked =
+            |state: &SendState| state.is_sending || state.not_before.is_some_and(|time| Instant::now() < time);
+        !self.states.get(target).is_some_and(is_blocked)
             && !self.failures.get(target).is_some_and(|failure| failure.is_final)
     }
 
@@ -101,7 +102,7 @@ impl Outbox {
     /// Waits for a delivery to finish. Cancel safe.
     pub(crate) async fn next(&mut self) -> (Delivery, Result<(), DeliveryError>) {
         match self.sending.join_next().await {
-            Some(Ok(ended)) => ended,
+            Some(Ok(finished)) => finished,
             // Propagate the panic, or the task's target would stay marked as sending forever. The supervisor restarts
             // the sender.
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -127,15 +128,15 @@ impl Outbox {
         let failures = if outcome.is_ok() { 0 } else { state.failures.saturating_add(1) };
         *state = SendState { is_sending: false, not_before: Some(Instant::now() + delay), failures };
 
-        let before = self.failures.remove(&outgoing.target);
+        let previous = self.failures.remove(&outgoing.target);
         let failure = outcome.as_ref().err().map(|error| DeliveryFailure {
             reason: error.reason().to_owned(),
-            since_ms: before.as_ref().map_or(now_ms, |before| before.since_ms),
+            since_ms: previous.as_ref().map_or(now_ms, |previous| previous.since_ms),
             is_final: matches!(error, DeliveryError::Gone(_)),
         });
-        self.is_changed |= failure != before;
+        self.is_dirty |= failure != previous;
         if let Some(failure) = failure {
-            if before.as_ref() != Some(&failure) {
+            if previous.as_ref() != Some(&failure) {
                 tracing::warn!(id = outgoing.target, reason = failure.reason, "alert delivery failed");
             }
             self.failures.insert(outgoing.target.clone(), failure);

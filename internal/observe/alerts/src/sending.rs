@@ -103,7 +103,7 @@ impl Alerts {
                         (Pipeline { tracker: Tracker::new(alerts), outbox: Outbox::new(failures, tests) }, Some(term));
                 }
                 if pipeline_term == Some(term) {
-                    self.lead(&mut pipeline, term).await;
+                    self.check_as_leader(&mut pipeline, term).await;
                 }
             } else if !has_work {
                 pipeline_term = None;
@@ -112,7 +112,7 @@ impl Alerts {
         }
     }
 
-    async fn lead(&self, pipeline: &mut Pipeline, term: u64) {
+    async fn check_as_leader(&self, pipeline: &mut Pipeline, term: u64) {
         let view = self.0.store.view();
         let findings = self.0.detector.detect(&view, Selection::default()).await;
         for target in view.list::<AlertTarget>() {
@@ -122,7 +122,7 @@ impl Alerts {
         }
         self.dispatch(pipeline, &view, &findings, view.list::<AlertTarget>().collect());
         let has_targets = view.count::<AlertTarget>() > 0;
-        if has_targets && !pipeline.tracker.is_changed && !pipeline.outbox.is_changed {
+        if has_targets && !pipeline.tracker.is_dirty && !pipeline.outbox.is_dirty {
             return;
         }
         let mut transaction = Transaction::new(Actor::System);
@@ -134,7 +134,7 @@ impl Alerts {
             transaction.delete::<AlertState>(CLUSTER_KEY);
         }
         match commit(&*self.0.store, transaction).await {
-            Ok(_) => (pipeline.tracker.is_changed, pipeline.outbox.is_changed) = (false, false),
+            Ok(_) => (pipeline.tracker.is_dirty, pipeline.outbox.is_dirty) = (false, false),
             // The next check retries. The cause, such as a full disk, is reported as a problem of its own.
             Err(error) => tracing::debug!(%error, "cannot store the alert state"),
         }
@@ -176,8 +176,13 @@ impl Alerts {
         let silences = Silences::of(view, now.wall_ms);
         let recipients =
             BTreeSet::from_iter(targets.iter().filter(|target| !is_heartbeat(target)).map(|target| target.id()));
-        let problems = findings.problems.iter().filter(|problem| !problem.is_of_preview(view)).cloned().collect();
-        pipeline.tracker.update(&Findings { problems, unseen: findings.unseen.clone() }, &silences, &recipients, now);
+        let problems = findings.problems.iter().filter(|problem| !problem.affects_preview(view)).cloned().collect();
+        pipeline.tracker.update(
+            &Findings { problems, unobserved_nodes: findings.unobserved_nodes.clone() },
+            &silences,
+            &recipients,
+            now,
+        );
         pipeline.outbox.retain(&targets.iter().map(|target| target.id()).collect());
         for target in targets {
             let id = target.id();

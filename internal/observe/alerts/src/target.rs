@@ -78,10 +78,10 @@ impl MailTls {
 impl Target {
     pub(crate) fn check(request: &v1::AddAlertTargetRequest) -> Result<Target, AlertError> {
         let service = Service::parse(&request.service).ok_or(AlertError::UnknownService)?;
-        let given = request.url.trim_start_matches('\u{feff}').trim();
-        let is_token = service == Service::Telegram && !given.contains("://");
+        let input = request.url.trim_start_matches('\u{feff}').trim();
+        let is_token = service == Service::Telegram && !input.contains("://");
         let v1::AddAlertTargetRequest { chat, from, to, roots, .. } = request.clone();
-        let url = if is_token { format!("{TELEGRAM}/bot{given}") } else { given.to_owned() };
+        let url = if is_token { format!("{TELEGRAM}/bot{input}") } else { input.to_owned() };
         let target = Target { service, url, chat, from, to, roots };
         target.check_flags().and_then(|()| target.check_settings()).map_err(AlertError::InvalidSettings)?;
         Ok(target)
@@ -96,15 +96,15 @@ impl Target {
     }
 
     fn check_flags(&self) -> Result<(), String> {
-        for (flag, is_given, owner, name) in [
+        for (flag, is_set, flag_service, name) in [
             ("--chat", !self.chat.is_empty(), Service::Telegram, "telegram"),
             ("--from", !self.from.is_empty(), Service::Mail, "mail"),
             ("--to", !self.to.is_empty(), Service::Mail, "mail"),
         ] {
-            if is_given && self.service != owner {
+            if is_set && self.service != flag_service {
                 return Err(format!("{flag} is valid only for {name} targets"));
             }
-            if !is_given && self.service == owner {
+            if !is_set && self.service == flag_service {
                 return Err(format!("a {name} target requires {flag}"));
             }
         }
@@ -133,34 +133,37 @@ impl Target {
         if self.to.len() > MAX_RECIPIENTS {
             return Err(format!("a mail target can have at most {MAX_RECIPIENTS} recipients"));
         }
-        let read = |flag: &str, text: &str| {
+        let parse_mailbox = |flag: &str, text: &str| {
             let is_one_line = text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
             let mailbox = if is_one_line { text.parse().ok() } else { None };
             mailbox.ok_or_else(|| format!("{flag} {text:.80?} is not a valid email address, such as ops@example.com"))
         };
-        Ok((read("--from", &self.from)?, self.to.iter().map(|to| read("--to", to)).collect::<Result<_, _>>()?))
+        Ok((
+            parse_mailbox("--from", &self.from)?,
+            self.to.iter().map(|to| parse_mailbox("--to", to)).collect::<Result<_, _>>()?,
+        ))
     }
 }
 
-fn is_word(text: &str) -> bool {
-    (1..=64).contains(&text.len()) && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+fn is_identifier(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }
 
 /// Returns the topic, which is the last path segment.
 pub(crate) fn ntfy_topic(url: &Url) -> Result<&str, String> {
-    let topic = url.path().trim_end_matches('/').rsplit('/').next().filter(|topic| is_word(topic));
+    let topic = url.path().trim_end_matches('/').rsplit('/').next().filter(|topic| is_identifier(topic));
     topic.ok_or_else(|| "the URL must end with the topic, as in https://ntfy.sh/my-topic".to_owned())
 }
 
 fn check_telegram(url: &Url, chat: &str) -> Result<(), String> {
     let token = url.path().rsplit_once("/bot").and_then(|(_, token)| token.split_once(':'));
-    if !token.is_some_and(|(bot, key)| bot.parse::<u64>().is_ok() && is_word(key)) {
+    if !token.is_some_and(|(bot, key)| bot.parse::<u64>().is_ok() && is_identifier(key)) {
         return Err(
             "a telegram target requires a bot token, such as 123456:ABC-DEF, or a URL that ends with /bot<token>"
                 .to_owned(),
         );
     }
-    if chat.parse::<i64>().is_err() && !chat.strip_prefix('@').is_some_and(is_word) {
+    if chat.parse::<i64>().is_err() && !chat.strip_prefix('@').is_some_and(is_identifier) {
         return Err("--chat must be a chat ID such as -1001234567890, or the @name of a channel".to_owned());
     }
     Ok(())

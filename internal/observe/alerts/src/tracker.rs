@@ -52,17 +52,17 @@ struct Pending {
 pub(crate) struct Tracker {
     pub(crate) alerts: BTreeMap<String, Alert>,
     /// Whether the alerts must be stored again. Changes to their texts alone do not count.
-    pub(crate) is_changed: bool,
+    pub(crate) is_dirty: bool,
     pending: BTreeMap<String, Pending>,
     /// The keys of all symptoms of each firing alert. The record stores only the first few.
     symptoms: BTreeMap<String, BTreeSet<String>>,
     /// For each firing alert, since when its problem and symptoms have all been absent.
     absent_since: BTreeMap<String, Duration>,
     /// When each recently resolved alert resolved. `refired` lists the ones that have fired again since.
-    ended: BTreeMap<String, Duration>,
+    resolved_at: BTreeMap<String, Duration>,
     refired: BTreeSet<String>,
     /// The firing alerts that are not repeated, because their problem is currently absent or expected.
-    quiet: BTreeSet<String>,
+    repeat_suppressed: BTreeSet<String>,
 }
 
 /// Returns a problem's alert key. A crash-looping service is intermittently missing replicas, so both kinds share one
@@ -92,17 +92,18 @@ impl<'a> Snapshot<'a> {
 
     /// Updates an alert's texts and symptoms. A symptom that outlasts its root cause stays with the alert until another
     /// root cause is found for the symptom.
-    fn describe(&self, alert: &mut Alert, known: &mut BTreeSet<String>, problem: Option<&Problem>) {
-        let caused =
+    fn refresh_alert(&self, alert: &mut Alert, symptom_keys: &mut BTreeSet<String>, problem: Option<&Problem>) {
+        let direct_symptoms =
             problem.and_then(|problem| self.symptoms.get(problem.id().as_str())).map_or(&[][..], Vec::as_slice);
-        let left = known.iter().filter_map(|key| self.by_key.get(key)).filter(|symptom| symptom.cause.is_none());
-        let symptoms = Vec::from_iter(caused.iter().chain(left));
+        let lingering =
+            symptom_keys.iter().filter_map(|key| self.by_key.get(key)).filter(|symptom| symptom.cause.is_none());
+        let symptoms = Vec::from_iter(direct_symptoms.iter().chain(lingering));
         let text = |symptom: &Problem| symptom.what.chars().take(MAX_SYMPTOM_CHARACTERS).collect();
-        *known = symptoms.iter().map(|symptom| key(symptom)).collect();
+        *symptom_keys = symptoms.iter().map(|symptom| key(symptom)).collect();
         alert.more_effects = symptoms.len().saturating_sub(MAX_SYMPTOMS);
         alert.effects = symptoms.into_iter().take(MAX_SYMPTOMS).map(|symptom| (key(symptom), text(symptom))).collect();
         let Some(problem) = problem.filter(|problem| !problem.is_expected) else { return };
-        alert.is_critical |= problem.is_critical || caused.iter().any(|symptom| symptom.is_critical);
+        alert.is_critical |= problem.is_critical || direct_symptoms.iter().any(|symptom| symptom.is_critical);
         (alert.kind, alert.subject) = (problem.kind.as_str().to_owned(), problem.subject.clone());
         (alert.what, alert.advice) = (problem.what.clone(), problem.advice.clone());
         (alert.deployment, alert.reporter) = (problem.deployment.clone(), problem.reporter.clone());
@@ -120,40 +121,40 @@ impl Tracker {
     /// Fires and resolves alerts. `targets` has the IDs of the targets that receive alerts.
     pub(crate) fn update(&mut self, findings: &Findings, silences: &Silences, targets: &BTreeSet<String>, now: Now) {
         let snapshot = Snapshot::of(&findings.problems);
-        self.ended.retain(|_, at| now.monotonic.saturating_sub(*at) < FLAP_WINDOW);
+        self.resolved_at.retain(|_, at| now.monotonic.saturating_sub(*at) < FLAP_WINDOW);
         self.fire_due(findings, &snapshot, silences, now);
-        self.quiet.clear();
+        self.repeat_suppressed.clear();
         for (key, alert) in self.alerts.iter_mut().filter(|(_, alert)| alert.ended_at_ms.is_none()) {
             let problem = snapshot.by_key.get(key).copied();
             let was_critical = alert.is_critical;
-            snapshot.describe(alert, self.symptoms.entry(key.clone()).or_default(), problem);
+            snapshot.refresh_alert(alert, self.symptoms.entry(key.clone()).or_default(), problem);
             if alert.is_critical && !was_critical {
                 // An escalation must be sent immediately, without waiting for the repeat interval.
                 alert.told.values_mut().for_each(|at_ms| *at_ms = NOTIFIED_AS_WARNING);
-                self.is_changed = true;
+                self.is_dirty = true;
             }
             if problem.is_none_or(|problem| problem.is_expected) {
-                self.quiet.insert(key.clone());
+                self.repeat_suppressed.insert(key.clone());
             }
-            let is_unseen = alert.reporter.as_ref().is_some_and(|node| findings.unseen.contains(node));
-            if problem.is_some() || !alert.effects.is_empty() || is_unseen {
+            let is_unobserved = alert.reporter.as_ref().is_some_and(|node| findings.unobserved_nodes.contains(node));
+            if problem.is_some() || !alert.effects.is_empty() || is_unobserved {
                 self.absent_since.remove(key);
                 continue;
             }
             let absent_at = *self.absent_since.entry(key.clone()).or_insert(now.monotonic);
-            let needed =
+            let required_duration =
                 if self.refired.contains(key) { FLAP_WINDOW / 2 } else { resolve_delay(Kind::parse(&alert.kind)) };
-            if now.monotonic.saturating_sub(absent_at) >= needed {
+            if now.monotonic.saturating_sub(absent_at) >= required_duration {
                 // A target that missed the firing notification still receives the resolution, unless the alert is
                 // silenced.
-                let is_owed = |target: &&String| alert.told.contains_key(*target) || !silences.cover(alert);
-                alert.owed = targets.iter().filter(is_owed).cloned().collect();
+                let needs_resolution = |target: &&String| alert.told.contains_key(*target) || !silences.cover(alert);
+                alert.owed = targets.iter().filter(needs_resolution).cloned().collect();
                 alert.ended_at_ms = Some(now.wall_ms_at(absent_at));
                 self.absent_since.remove(key);
                 self.symptoms.remove(key);
                 self.refired.remove(key);
-                self.ended.insert(key.clone(), now.monotonic);
-                self.is_changed = true;
+                self.resolved_at.insert(key.clone(), now.monotonic);
+                self.is_dirty = true;
             }
         }
         self.prune(targets, now.wall_ms);
@@ -166,8 +167,8 @@ impl Tracker {
     /// Returns whether the alert may fire. If necessary, evicts the oldest resolved alert that a failing target has not
     /// been notified of.
     fn reserve_slot(&mut self, key: &str, alert: &Alert) -> bool {
-        let is_of_node = [Kind::NodeDown, Kind::DiskFull].iter().any(|kind| kind.as_str() == alert.kind);
-        let max_firing = match (is_of_node, alert.is_critical) {
+        let is_node_alert = [Kind::NodeDown, Kind::DiskFull].iter().any(|kind| kind.as_str() == alert.kind);
+        let max_firing = match (is_node_alert, alert.is_critical) {
             (true, _) => MAX_ALERTS,
             (false, true) => MAX_ALERTS_FOR_CRITICAL,
             (false, false) => MAX_ALERTS_FOR_WARNING,
@@ -176,8 +177,8 @@ impl Tracker {
             return false;
         }
         if self.alerts.len() >= MAX_ALERTS && !self.alerts.contains_key(key) {
-            let ended = self.alerts.iter().filter_map(|(key, other)| Some((other.ended_at_ms?, key.clone())));
-            if let Some((_, oldest)) = ended.min() {
+            let resolved_at = self.alerts.iter().filter_map(|(key, other)| Some((other.ended_at_ms?, key.clone())));
+            if let Some((_, oldest)) = resolved_at.min() {
                 self.alerts.remove(&oldest);
             }
         }
@@ -185,19 +186,20 @@ impl Tracker {
     }
 
     fn fire_due(&mut self, findings: &Findings, snapshot: &Snapshot<'_>, silences: &Silences, now: Now) {
-        let mut waited = std::mem::take(&mut self.pending);
+        let mut previously_pending = std::mem::take(&mut self.pending);
         for problem in findings.problems.iter().filter(|problem| !problem.is_expected && problem.cause.is_none()) {
             let key = key(problem);
             if self.is_firing(&key) {
                 continue;
             }
-            let (since, paused) =
-                waited.remove(&key).map_or((now.monotonic, Duration::ZERO), |wait| (wait.since, wait.paused));
-            let has_had_cause = self.symptoms.values().any(|symptoms| symptoms.contains(&key));
-            let needed = if has_had_cause { SYMPTOM_PENDING_PERIOD } else { pending_period(problem.kind) };
+            let (since, paused) = previously_pending
+                .remove(&key)
+                .map_or((now.monotonic, Duration::ZERO), |entry| (entry.since, entry.paused));
+            let was_symptom = self.symptoms.values().any(|symptoms| symptoms.contains(&key));
+            let required_duration = if was_symptom { SYMPTOM_PENDING_PERIOD } else { pending_period(problem.kind) };
             let mut alert = Alert { since_ms: problem.since_ms.unwrap_or(now.wall_ms_at(since)), ..Alert::default() };
-            snapshot.describe(&mut alert, &mut BTreeSet::new(), Some(problem));
-            let is_due = now.monotonic.saturating_sub(since + paused) >= needed;
+            snapshot.refresh_alert(&mut alert, &mut BTreeSet::new(), Some(problem));
+            let is_due = now.monotonic.saturating_sub(since + paused) >= required_duration;
             if !is_due || silences.cover(&alert) || !self.reserve_slot(&key, &alert) {
                 self.pending.insert(
                     key,
@@ -209,21 +211,23 @@ impl Tracker {
                 // For targets that were not notified of the resolution, the alert simply continues.
                 alert.told = earlier.told.into_iter().filter(|(target, _)| earlier.owed.contains(target)).collect();
             }
-            if self.ended.contains_key(&key) {
+            if self.resolved_at.contains_key(&key) {
                 self.refired.insert(key.clone());
             }
-            for of_former_cause in self.symptoms.values_mut() {
-                of_former_cause.remove(&key);
+            for symptom_keys in self.symptoms.values_mut() {
+                symptom_keys.remove(&key);
             }
             self.alerts.insert(key, alert);
-            self.is_changed = true;
+            self.is_dirty = true;
         }
         // An impaired node often misses heartbeats, which temporarily hides its problems. Pause their pending periods
         // instead of resetting them.
-        for (key, wait) in waited {
-            let paused = wait.paused + now.monotonic.saturating_sub(wait.checked_at);
-            if paused <= MAX_PAUSE && wait.reporter.as_ref().is_some_and(|node| findings.unseen.contains(node)) {
-                self.pending.insert(key, Pending { paused, checked_at: now.monotonic, ..wait });
+        for (key, entry) in previously_pending {
+            let paused = entry.paused + now.monotonic.saturating_sub(entry.checked_at);
+            if paused <= MAX_PAUSE
+                && entry.reporter.as_ref().is_some_and(|node| findings.unobserved_nodes.contains(node))
+            {
+                self.pending.insert(key, Pending { paused, checked_at: now.monotonic, ..entry });
             }
         }
     }
@@ -235,22 +239,22 @@ impl Tracker {
             alert.owed.retain(|target| targets.contains(target));
             alert.ended_at_ms.is_none_or(|at_ms| !alert.owed.is_empty() && now_ms.abs_diff(at_ms) < RESOLVED_TTL_MS)
         });
-        self.is_changed |= self.alerts.len() != before;
+        self.is_dirty |= self.alerts.len() != before;
     }
 
     /// Returns the notices that are due for a target. If one alert is due to be repeated, all repeatable alerts are
     /// included, so that they stay in one message.
     pub(crate) fn due(&self, target: &str, silences: &Silences, now_ms: u64) -> Vec<Notice> {
         let may_repeat = |key: &String, alert: &Alert| {
-            alert.ended_at_ms.is_none() && !self.quiet.contains(key) && !silences.cover(alert)
+            alert.ended_at_ms.is_none() && !self.repeat_suppressed.contains(key) && !silences.cover(alert)
         };
-        let is_old = |alert: &Alert| {
+        let is_repeat_due = |alert: &Alert| {
             alert
                 .told
                 .get(target)
                 .is_some_and(|at_ms| *at_ms != NOTIFIED_AS_WARNING && now_ms.abs_diff(*at_ms) >= REPEAT_INTERVAL_MS)
         };
-        let repeats = self.alerts.iter().any(|(key, alert)| may_repeat(key, alert) && is_old(alert));
+        let repeats = self.alerts.iter().any(|(key, alert)| may_repeat(key, alert) && is_repeat_due(alert));
         let notice = |(key, alert): (&String, &Alert)| {
             let stage = match (alert.ended_at_ms, alert.told.contains_key(target)) {
                 (Some(_), _) => alert.owed.contains(target).then_some(Stage::Resolved)?,
@@ -282,7 +286,7 @@ impl Tracker {
                 alert.told.insert(target.to_owned(), if is_outdated { NOTIFIED_AS_WARNING } else { now_ms });
                 alert.owed.extend(alert.ended_at_ms.map(|_| target.to_owned()));
             }
-            self.is_changed = true;
+            self.is_dirty = true;
         }
     }
 }

@@ -178,19 +178,19 @@ pub(crate) fn encode(entries: &[Entry], encoding: Encoding, state: Option<State>
     let span = entries.iter().map(Span::of).reduce(Span::with);
     let mut sources: Vec<&Arc<Source>> = Vec::new();
     let mut times = Vec::new();
-    let mut origins = Vec::new();
-    let mut steps = Vec::new();
+    let mut source_column = Vec::new();
+    let mut number_deltas = Vec::new();
     let mut texts = Vec::new();
     let (mut time_ns, mut next) = span.map_or((0, 0), |span| (span.earliest_ns, span.first));
     for Entry { number, source, line, .. } in entries {
-        let step = line.time_ns.wrapping_sub(time_ns).cast_signed();
-        encode_varint(((step << 1) ^ (step >> 63)).cast_unsigned(), &mut times);
+        let delta = line.time_ns.wrapping_sub(time_ns).cast_signed();
+        encode_varint(((delta << 1) ^ (delta >> 63)).cast_unsigned(), &mut times);
         let index = sources.iter().rposition(|known| *known == source).unwrap_or_else(|| {
             sources.push(source);
             sources.len() - 1
         });
-        encode_varint(((index as u64) << STREAM_BITS) | number_of(line.stream), &mut origins);
-        encode_varint(number.wrapping_sub(next), &mut steps);
+        encode_varint(((index as u64) << STREAM_BITS) | number_of(line.stream), &mut source_column);
+        encode_varint(number.wrapping_sub(next), &mut number_deltas);
         (time_ns, next) = (line.time_ns, number.wrapping_add(1));
         if line.text.contains('\n') {
             texts.extend_from_slice(line.text.replace('\n', " ").as_bytes());
@@ -199,7 +199,7 @@ pub(crate) fn encode(entries: &[Entry], encoding: Encoding, state: Option<State>
         }
         texts.push(b'\n');
     }
-    let mut body = [times, origins, steps].concat();
+    let mut body = [times, source_column, number_deltas].concat();
     for gap in entries.iter().filter(|entry| entry.line.stream == LogStream::Lost) {
         encode_varint(gap.line.time_ns.saturating_sub(gap.since_ns), &mut body);
     }
@@ -316,35 +316,35 @@ impl Header {
         zstd::bulk::decompress(stored, usize::try_from(size).ok()?).ok().map(Cow::Owned)
     }
 
-    /// Returns the `wanted` lines, or `None` if the block is corrupt. `texts` comes from [`Header::texts`].
+    /// Returns the `filter` lines, or `None` if the block is corrupt. `texts` comes from [`Header::texts`].
     pub(crate) fn select(
         &self,
         body: &[u8],
         texts: &[u8],
-        mut wanted: impl FnMut(&Candidate<'_>) -> bool,
+        mut filter: impl FnMut(&Candidate<'_>) -> bool,
     ) -> Option<Vec<Entry>> {
         let Some(span) = self.span else { return Some(Vec::new()) };
         let columns = self.decompress(body.get(..usize::try_from(self.column_bytes).ok()?)?)?;
         let mut rest = &columns[..];
         let mut column = || (0..self.lines).map(|_| decode_varint(&mut rest).ok()).collect::<Option<Vec<u64>>>();
         let times = column()?;
-        let origins = column()?;
-        let steps = column()?;
+        let source_column = column()?;
+        let number_deltas = column()?;
         let sources = Vec::from_iter(self.sources.iter().cloned().map(Arc::new));
         let mut texts = std::str::from_utf8(texts).ok()?.split_terminator('\n');
         let mut time_ns = span.earliest_ns;
         let mut next = span.first;
         let mut entries = Vec::new();
-        for ((time, origin), step) in times.into_iter().zip(origins).zip(steps) {
+        for ((time, source_and_stream), delta) in times.into_iter().zip(source_column).zip(number_deltas) {
             time_ns = time_ns.wrapping_add((time >> 1) ^ (time & 1).wrapping_neg());
-            let number = next.wrapping_add(step);
+            let number = next.wrapping_add(delta);
             next = number.wrapping_add(1);
-            let source = sources.get(usize::try_from(origin >> STREAM_BITS).ok()?)?;
-            let stream = stream_of(origin % (1 << STREAM_BITS));
+            let source = sources.get(usize::try_from(source_and_stream >> STREAM_BITS).ok()?)?;
+            let stream = stream_of(source_and_stream % (1 << STREAM_BITS));
             let text = texts.next()?;
-            let length_ns = if stream == LogStream::Lost { decode_varint(&mut rest).ok()? } else { 0 };
-            let since_ns = time_ns.saturating_sub(length_ns);
-            if wanted(&Candidate { source, since_ns, time_ns, stream, text }) {
+            let gap_duration_ns = if stream == LogStream::Lost { decode_varint(&mut rest).ok()? } else { 0 };
+            let since_ns = time_ns.saturating_sub(gap_duration_ns);
+            if filter(&Candidate { source, since_ns, time_ns, stream, text }) {
                 let line = LogLine { time_ns, stream, text: text.to_owned() };
                 entries.push(Entry { number, source: Arc::clone(source), line, since_ns });
             }
@@ -372,8 +372,8 @@ mod tests {
         let line = (1..5u64, 0..3u64, any::<u64>(), 0..5u64, "[^\n]{0,30}");
         prop::collection::vec(line, 0..20).prop_map(|lines| {
             let mut number = 7;
-            let entry = |(step, revision, time_ns, stream, text)| {
-                number += step;
+            let entry = |(delta, revision, time_ns, stream, text)| {
+                number += delta;
                 let source = Arc::new(Source { replica: "shop-web-0".into(), revision, host: "a".into() });
                 let entry = Entry::new(number, &source, LogLine { time_ns, stream: stream_of(stream), text });
                 if entry.line.stream == LogStream::Lost { Entry { since_ns: time_ns / 2, ..entry } } else { entry }

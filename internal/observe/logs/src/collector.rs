@@ -58,7 +58,7 @@ struct Progress {
     /// The latest timestamp of a stored line.
     latest_ns: u64,
     /// The request that was current when the last finished read began.
-    read_for: Option<ReadRequest>,
+    last_request: Option<ReadRequest>,
     /// Why the last finished read failed.
     failure: Option<UserError>,
 }
@@ -78,11 +78,11 @@ impl ReaderHandle {
     fn is_complete(&self) -> bool {
         let request = self.requests.borrow().clone();
         let progress = self.progress.borrow();
-        let is_final_read = |read_for: &ReadRequest| {
-            let had_exited = read_for.is_being_removed || !read_for.container.is_up;
-            had_exited && read_for.container.started_at_ms == request.container.started_at_ms
+        let is_final_read = |last_request: &ReadRequest| {
+            let had_exited = last_request.is_being_removed || !last_request.container.is_up;
+            had_exited && last_request.container.started_at_ms == request.container.started_at_ms
         };
-        progress.failure.is_none() && progress.read_for.as_ref().is_some_and(is_final_read)
+        progress.failure.is_none() && progress.last_request.as_ref().is_some_and(is_final_read)
     }
 }
 
@@ -102,24 +102,24 @@ impl Logs {
     pub fn follow(&self, containers: Vec<LoggedContainer>) {
         self.0.collector.0.send_if_modified(|known| {
             let mut has_new = known.is_none();
-            let mut gone = known.take().unwrap_or_default();
+            let mut previous = known.take().unwrap_or_default();
             let all = known.insert(BTreeMap::new());
             for mut container in containers {
-                let Some((id, followed)) = gone.remove_entry(&container.id) else {
+                let Some((id, handle)) = previous.remove_entry(&container.id) else {
                     all.insert(container.id.clone(), Arc::new(ReaderHandle::new(container)));
                     has_new = true;
                     continue;
                 };
-                followed.requests.send_if_modified(|request| {
+                handle.requests.send_if_modified(|request| {
                     // A revision change does not require restarting the read.
                     request.container.revision = container.revision.or(request.container.revision);
                     container.revision = request.container.revision;
                     request.is_being_removed &= container.started_at_ms == request.container.started_at_ms;
                     std::mem::replace(&mut request.container, container) != request.container
                 });
-                all.insert(id, followed);
+                all.insert(id, handle);
             }
-            gone.values().for_each(|followed| followed.requests.send_modify(|request| request.is_gone = true));
+            previous.values().for_each(|handle| handle.requests.send_modify(|request| request.is_gone = true));
             has_new
         });
     }
@@ -128,22 +128,22 @@ impl Logs {
     pub async fn collect(&self) -> Result<(), UserError> {
         let mut changes = self.0.collector.0.subscribe();
         let mut readers = JoinSet::new();
-        let mut being_read = BTreeSet::new();
+        let mut active_ids = BTreeSet::new();
         let mut storing_gaps = std::pin::pin!(self.0.gaps.store(self.disk()));
         loop {
             changes.mark_unchanged();
-            for (id, followed) in self.0.collector.all() {
-                if followed.requests.borrow().container.has_log && being_read.insert(id.clone()) {
-                    let reader = Reader::new(self.clone(), followed);
+            for (id, handle) in self.0.collector.all() {
+                if handle.requests.borrow().container.has_log && active_ids.insert(id.clone()) {
+                    let reader = Reader::new(self.clone(), handle);
                     readers.spawn(async move { (id, reader.run().await) });
                 }
             }
             tokio::select! {
                 _ = changes.changed() => {}
                 never = &mut storing_gaps => match never {},
-                Some(ended) = readers.join_next() => {
-                    let (id, gap) = ended.map_err(LogError::ReaderFailed)?;
-                    being_read.remove(&id);
+                Some(result) = readers.join_next() => {
+                    let (id, gap) = result.map_err(LogError::ReaderFailed)?;
+                    active_ids.remove(&id);
                     if let Some(gap) = gap {
                         self.0.gaps.add(&gap);
                     }
@@ -155,18 +155,19 @@ impl Logs {
     /// Waits, with a timeout, until the last lines of an exited container are stored. Removing the container deletes
     /// its Docker log.
     pub async fn read_to_end(&self, container: &str) {
-        let Some(followed) = self.0.collector.all().remove(container) else { return };
-        if !followed.requests.borrow().container.has_log || followed.is_complete() {
+        let Some(handle) = self.0.collector.all().remove(container) else { return };
+        if !handle.requests.borrow().container.has_log || handle.is_complete() {
             return;
         }
-        followed
+        handle
             .requests
             .send_modify(|request| (request.generation, request.is_being_removed) = (request.generation + 1, true));
-        let generation = followed.requests.borrow().generation;
-        let mut progress = followed.progress.subscribe();
-        let is_read =
-            |progress: &Progress| progress.read_for.as_ref().is_some_and(|request| request.generation >= generation);
-        let mut requests = followed.requests.subscribe();
+        let generation = handle.requests.borrow().generation;
+        let mut progress = handle.progress.subscribe();
+        let is_read = |progress: &Progress| {
+            progress.last_request.as_ref().is_some_and(|request| request.generation >= generation)
+        };
+        let mut requests = handle.requests.subscribe();
         let read_finished = async {
             tokio::select! {
                 _ = progress.wait_for(is_read) => {}
@@ -188,10 +189,10 @@ impl Logs {
             return vec!["the newest lines may be missing because Docker is not responding".to_owned()];
         }
         let mut waits = Vec::new();
-        for followed in self.0.collector.all().into_values() {
-            let container = followed.requests.borrow().container.clone();
-            if wanted(&container) && !followed.is_complete() {
-                waits.push(self.catch_up_with(followed, container, deadline));
+        for handle in self.0.collector.all().into_values() {
+            let container = handle.requests.borrow().container.clone();
+            if wanted(&container) && !handle.is_complete() {
+                waits.push(self.catch_up_with(handle, container, deadline));
             }
         }
         let warnings: Vec<Option<String>> = stream::iter(waits).buffered(MAX_CONCURRENT_CONTAINERS).collect().await;
@@ -204,12 +205,12 @@ impl Logs {
         let parts = self.parts();
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let mut unstored = Vec::new();
-        for followed in self.0.collector.all().into_values() {
-            let container = followed.requests.borrow().container.clone();
+        for handle in self.0.collector.all().into_values() {
+            let container = handle.requests.borrow().container.clone();
             if !container.has_log || !wanted(&container) {
                 continue;
             }
-            let stored_ns = followed.progress.borrow().latest_ns;
+            let stored_ns = handle.progress.borrow().latest_ns;
             let mut lines = parts
                 .engine
                 .read(&container.id, ReadOptions { follow: false, since_ms: None, tail: Some(MAX_UNSTORED_LINES) });
@@ -235,7 +236,7 @@ impl Logs {
 
     async fn catch_up_with(
         &self,
-        followed: Arc<ReaderHandle>,
+        handle: Arc<ReaderHandle>,
         container: LoggedContainer,
         deadline: Instant,
     ) -> Option<String> {
@@ -243,20 +244,20 @@ impl Logs {
         if !container.has_log {
             return unreadable("its logging driver is `none`");
         }
-        if followed.progress.borrow().failure.is_some() {
-            followed.requests.send_modify(|request| request.generation += 1);
+        if handle.progress.borrow().failure.is_some() {
+            handle.requests.send_modify(|request| request.generation += 1);
         }
         let caught_up = async {
             let last_ns = stall::last_engine_line(self, &container.id).await?.map_or(0, |last| last.time_ns);
-            drop(followed.progress.subscribe().wait_for(|progress| progress.latest_ns >= last_ns).await);
+            drop(handle.progress.subscribe().wait_for(|progress| progress.latest_ns >= last_ns).await);
             Ok::<(), UserError>(())
         };
         let failure = match timeout_at(deadline, caught_up).await {
             Ok(Ok(())) => return None,
             // The container was removed, and its lines were stored before that.
-            Ok(Err(_)) if followed.is_complete() => return None,
+            Ok(Err(_)) if handle.is_complete() => return None,
             Ok(Err(error)) => Some(error),
-            Err(_) => followed.progress.borrow().failure.clone(),
+            Err(_) => handle.progress.borrow().failure.clone(),
         };
         match failure {
             Some(error) => unreadable(&error.message),

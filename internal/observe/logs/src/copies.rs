@@ -28,15 +28,15 @@ const MIN_LINES_TO_COMPRESS: usize = 64;
 
 /// Returns the node that receives the local node's next lines. `failed_at` records when each node last failed to accept
 /// lines.
-fn receiver(view: &View, own: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> Option<Node> {
-    let others = view.list::<Node>().filter(|node| node.id != own && !is_down(view, node.id));
-    others.min_by_key(|node| (failed_at.get(&node.id), node.id.0.wrapping_sub(own.0))).cloned()
+fn receiver(view: &View, local_node: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> Option<Node> {
+    let peers = view.list::<Node>().filter(|node| node.id != local_node && !is_down(view, node.id));
+    peers.min_by_key(|node| (failed_at.get(&node.id), node.id.0.wrapping_sub(local_node.0))).cloned()
 }
 
 /// Returns whether a different node would receive the local node's lines if all nodes were healthy.
-fn is_fallback(view: &View, own: NodeId, receiver: &Node) -> bool {
-    let distance = |node: &Node| node.id.0.wrapping_sub(own.0);
-    view.list::<Node>().any(|node| node.id != own && distance(node) < distance(receiver))
+fn is_fallback(view: &View, local_node: NodeId, receiver: &Node) -> bool {
+    let distance = |node: &Node| node.id.0.wrapping_sub(local_node.0);
+    view.list::<Node>().any(|node| node.id != local_node && distance(node) < distance(receiver))
 }
 
 impl Logs {
@@ -77,7 +77,9 @@ impl Logs {
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
             Ok(Cursor::from_iter(
-                disk.log_streams.iter().map(|(name, log_stream)| (name.to_string(), log_stream.sealed_next())),
+                disk.log_streams
+                    .iter()
+                    .map(|(stream_id, log_stream)| (stream_id.to_string(), log_stream.sealed_next())),
             ))
         });
         for (log_stream, number) in journals.await.unwrap_or_default() {
@@ -88,19 +90,20 @@ impl Logs {
     /// Sends the next lines after `copied`, and advances that cursor. Returns whether there were any lines.
     async fn send_next(&self, receiver: &Node, copied: &mut Cursor) -> Result<bool, UserError> {
         let _copy_guard = self.0.copying.lock().await;
-        let own = self.parts().node;
-        let read = self.disk().read_after(copied.clone(), 0, move |name| name.origin == own).await?;
-        if read.is_empty() {
+        let local_node = self.parts().node;
+        let pending =
+            self.disk().read_after(copied.clone(), 0, move |stream_id| stream_id.origin == local_node).await?;
+        if pending.is_empty() {
             return Ok(false);
         }
         // After a daemon start, the receiver is sent old lines once. Its response reports how many it already has.
         let encode = move || {
-            let block = |(name, entries): (LogStreamId, Vec<Entry>)| {
+            let block = |(stream_id, entries): (LogStreamId, Vec<Entry>)| {
                 let encoding =
                     if entries.len() < MIN_LINES_TO_COMPRESS { Encoding::Plain } else { Encoding::Compressed };
-                Ok((name.to_string(), block::encode(&entries, encoding, None)?))
+                Ok((stream_id.to_string(), block::encode(&entries, encoding, None)?))
             };
-            read.into_iter().map(block).collect()
+            pending.into_iter().map(block).collect()
         };
         let request = v1::CopyLogsRequest { blocks: blocking(encode).await? };
         copied.append(&mut self.parts().peers.copy(receiver, request).await?.next);
@@ -112,12 +115,12 @@ impl Logs {
     pub async fn store_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
         let mut cursor = v1::LogCursor::default();
         for (log_stream, bytes) in request.blocks {
-            let name = LogStreamId::parse(&log_stream).filter(|name| name.origin != self.parts().node);
+            let stream_id = LogStreamId::parse(&log_stream).filter(|stream_id| stream_id.origin != self.parts().node);
             let entries = blocking(move || Ok(decode(&bytes))).await?;
-            let Some((name, entries)) = name.zip(entries) else {
+            let Some((stream_id, entries)) = stream_id.zip(entries) else {
                 return Err(LogError::UnreadableCopy.into());
             };
-            cursor.next.insert(log_stream, self.disk().with(move |disk| disk.append_copy(&name, entries)).await?);
+            cursor.next.insert(log_stream, self.disk().with(move |disk| disk.append_copy(&stream_id, entries)).await?);
         }
         Ok(cursor)
     }

@@ -97,19 +97,19 @@ impl Disk {
         let mut disk =
             Disk { options, log_streams: BTreeMap::new(), min_number: now_ms.saturating_mul(1000), had_space: false };
         for dir in dirs {
-            if let Some(name) = dir?.file_name().to_str().and_then(LogStreamId::parse) {
-                disk.log_stream_mut(&name)?;
+            if let Some(stream_id) = dir?.file_name().to_str().and_then(LogStreamId::parse) {
+                disk.log_stream_mut(&stream_id)?;
             }
         }
         Ok(disk)
     }
 
-    fn log_stream_mut(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
+    fn log_stream_mut(&mut self, stream_id: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
         let segment_bytes = (self.options.quota_bytes / 1024).clamp(64 << 10, 4 << 20);
-        Ok(match self.log_streams.entry(name.clone()) {
+        Ok(match self.log_streams.entry(stream_id.clone()) {
             Slot::Occupied(known) => known.into_mut(),
             Slot::Vacant(new) => {
-                new.insert(LogStreamFiles::open(self.options.dir.join(name.to_string()), segment_bytes)?)
+                new.insert(LogStreamFiles::open(self.options.dir.join(stream_id.to_string()), segment_bytes)?)
             }
         })
     }
@@ -135,24 +135,24 @@ impl Disk {
 
     /// Stores those of another node's lines that are not stored yet. Returns the next sequence number that this node
     /// lacks.
-    pub(crate) fn append_copy(&mut self, name: &LogStreamId, mut entries: Vec<Entry>) -> io::Result<u64> {
-        let next = self.log_streams.get(name).map_or(0, LogStreamFiles::next);
+    pub(crate) fn append_copy(&mut self, stream_id: &LogStreamId, mut entries: Vec<Entry>) -> io::Result<u64> {
+        let next = self.log_streams.get(stream_id).map_or(0, LogStreamFiles::next);
         entries.retain(|entry| entry.number >= next);
         if entries.is_empty() {
             return Ok(next);
         }
-        let log_stream = self.writable(name)?;
+        let log_stream = self.writable(stream_id)?;
         log_stream.append(&entries, State::default())?;
         Ok(log_stream.next())
     }
 
     /// Returns a log stream for writing, and frees space first if it needs a new journal. Disk usage grows only a
     /// little between two journals.
-    fn writable(&mut self, name: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
-        if !self.had_space || self.log_streams.get(name).is_none_or(LogStreamFiles::has_full_journal) {
+    fn writable(&mut self, stream_id: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
+        if !self.had_space || self.log_streams.get(stream_id).is_none_or(LogStreamFiles::has_full_journal) {
             self.ensure_space()?;
         }
-        self.log_stream_mut(name)
+        self.log_stream_mut(stream_id)
     }
 
     /// Deletes lines until the rest fit.
@@ -160,11 +160,11 @@ impl Disk {
     /// Errors: [`ErrorKind::StorageFull`] if no more lines may be stored.
     pub(crate) fn ensure_space(&mut self) -> io::Result<()> {
         let DiskSpace { free, reserve } = (self.options.space)();
-        let possible = (self.bytes().saturating_add(free)).saturating_sub(reserve.max(MIN_FREE_BYTES));
-        let allowed = self.options.quota_bytes.min(possible.max(MIN_QUOTA_BYTES));
+        let available_bytes = (self.bytes().saturating_add(free)).saturating_sub(reserve.max(MIN_FREE_BYTES));
+        let allowed_bytes = self.options.quota_bytes.min(available_bytes.max(MIN_QUOTA_BYTES));
         self.had_space = false;
-        while self.bytes() > allowed
-            && let Some(log_stream) = self.next_to_evict().and_then(|name| self.log_streams.get_mut(&name))
+        while self.bytes() > allowed_bytes
+            && let Some(log_stream) = self.next_to_evict().and_then(|stream_id| self.log_streams.get_mut(&stream_id))
         {
             log_stream.evict_oldest()?;
         }
@@ -175,15 +175,19 @@ impl Disk {
     /// Returns the log stream with the oldest lines of the service that uses the most space. A service within its equal
     /// share therefore loses no lines.
     fn next_to_evict(&self) -> Option<LogStreamId> {
-        let with_lines =
-            || self.log_streams.iter().filter_map(|(name, log_stream)| Some((name, log_stream, log_stream.oldest()?)));
+        let with_lines = || {
+            self.log_streams
+                .iter()
+                .filter_map(|(stream_id, log_stream)| Some((stream_id, log_stream, log_stream.oldest()?)))
+        };
         let mut by_service: BTreeMap<_, u64> = BTreeMap::new();
-        for (name, log_stream, _) in with_lines() {
-            *by_service.entry((&name.deployment, &name.service)).or_default() += log_stream.bytes();
+        for (stream_id, log_stream, _) in with_lines() {
+            *by_service.entry((&stream_id.deployment, &stream_id.service)).or_default() += log_stream.bytes();
         }
         let (largest, _) = by_service.into_iter().max_by_key(|(_, bytes)| *bytes)?;
-        let of_largest = with_lines().filter(|(name, ..)| (&name.deployment, &name.service) == largest);
-        of_largest.min_by_key(|(.., oldest)| oldest.latest_ns).map(|(name, ..)| name.clone())
+        let largest_service_streams =
+            with_lines().filter(|(stream_id, ..)| (&stream_id.deployment, &stream_id.service) == largest);
+        largest_service_streams.min_by_key(|(.., oldest)| oldest.latest_ns).map(|(stream_id, ..)| stream_id.clone())
     }
 
     /// Deletes lines that are past the retention period. Must be called once an hour.
@@ -192,25 +196,25 @@ impl Disk {
     /// the segments that end within a day after it.
     pub(crate) fn expire(&mut self, now_ms: u64) -> io::Result<()> {
         let now_ns = now_ms.saturating_mul(1_000_000);
-        let due_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
+        let cutoff_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
         // A full disk must not prevent lines from being deleted.
-        let closed = self
+        let close_result = self
             .log_streams
             .values_mut()
             .try_for_each(|log_stream| log_stream.close_before(now_ns.saturating_sub(24 * HOUR_NS)));
         let oldest_ns = self.log_streams.values().filter_map(LogStreamFiles::first_end_ns).min();
-        let before_ns = oldest_ns.map_or(due_ns, |oldest_ns| due_ns.min(oldest_ns.saturating_add(24 * HOUR_NS)));
+        let before_ns = oldest_ns.map_or(cutoff_ns, |oldest_ns| cutoff_ns.min(oldest_ns.saturating_add(24 * HOUR_NS)));
         let mut unused = Vec::new();
-        for (name, log_stream) in &mut self.log_streams {
+        for (stream_id, log_stream) in &mut self.log_streams {
             log_stream.delete_before(before_ns)?;
             if log_stream.delete_if_unused()? {
                 // Copies and cursors still refer to its sequence numbers.
                 self.min_number = self.min_number.max(log_stream.next());
-                unused.push(name.clone());
+                unused.push(stream_id.clone());
             }
         }
-        self.log_streams.retain(|name, _| !unused.contains(name));
-        closed
+        self.log_streams.retain(|stream_id, _| !unused.contains(stream_id));
+        close_result
     }
 
     /// Returns how much of a container's log is stored. After a cluster restore, the position may be in a log stream of
@@ -222,8 +226,8 @@ impl Disk {
     }
 
     /// See [`LogStreamFiles::positions_lost_at_ns`].
-    pub(crate) fn positions_lost_at_ns(&self, name: &LogStreamId) -> u64 {
-        self.log_streams.get(name).map_or(0, LogStreamFiles::positions_lost_at_ns)
+    pub(crate) fn positions_lost_at_ns(&self, stream_id: &LogStreamId) -> u64 {
+        self.log_streams.get(stream_id).map_or(0, LogStreamFiles::positions_lost_at_ns)
     }
 
     /// Removes the read positions of all containers except these.

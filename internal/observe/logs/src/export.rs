@@ -69,8 +69,9 @@ impl Logs {
         loop {
             appended.mark_unchanged();
             // Each attempt reads the lines again, so that it sends nothing that was purged in the meantime.
-            let own = self.parts().node;
-            let read = self.disk().read_after(cursor.clone(), 0, move |name| name.origin == own).await?;
+            let local_node = self.parts().node;
+            let read =
+                self.disk().read_after(cursor.clone(), 0, move |stream_id| stream_id.origin == local_node).await?;
             if read.is_empty() {
                 drop(appended.changed().await);
                 sleep(LINGER).await;
@@ -125,11 +126,11 @@ impl Logs {
 
     fn record_export_failure(&self, reason: String, is_rejection: bool) {
         let now_ms = self.parts().clock.now_ms();
-        let before = self.export_failure();
-        if before.as_ref().is_none_or(|before| before.reason != reason) {
+        let previous = self.export_failure();
+        if previous.as_ref().is_none_or(|previous| previous.reason != reason) {
             tracing::warn!(%reason, "cannot export logs to the log_export server");
         }
-        let since_ms = before.map_or(now_ms, |before| before.since_ms);
+        let since_ms = previous.map_or(now_ms, |previous| previous.since_ms);
         let failure = ExportFailure { reason, since_ms, rejected_at_ms: is_rejection.then_some(now_ms) };
         self.0.export_failure.send_replace(Some(failure));
     }
@@ -140,10 +141,12 @@ impl Logs {
 
     async fn export_cursor(&self) -> Result<Cursor, UserError> {
         let path = self.export_cursor_path();
-        let own = self.parts().node;
+        let local_node = self.parts().node;
         let read = self.disk().with(move |disk| {
-            let own_streams = disk.log_streams.iter().filter(|(name, _)| name.origin == own);
-            let ends = Cursor::from_iter(own_streams.map(|(name, log_stream)| (name.to_string(), log_stream.next())));
+            let local_streams = disk.log_streams.iter().filter(|(stream_id, _)| stream_id.origin == local_node);
+            let ends = Cursor::from_iter(
+                local_streams.map(|(stream_id, log_stream)| (stream_id.to_string(), log_stream.next())),
+            );
             let Some(bytes) = if_present(std::fs::read(&path))? else { return Ok(ends) };
             let mut saved: Cursor = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
                 tracing::warn!(%error, "the log_export cursor is corrupt; sending all stored lines again");

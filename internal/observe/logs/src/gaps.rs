@@ -21,15 +21,15 @@ impl PendingGaps {
     /// Queues a gap, or extends a queued gap that has the same source and reason.
     pub(crate) fn add(&self, gap: &LineBatch) {
         let Some(end) = gap.lines.first() else { return };
-        let is_alike = |known: &&mut LineBatch| {
-            known.log_stream == gap.log_stream
-                && known.source == gap.source
-                && known.lines.iter().all(|line| line.text == end.text)
+        let can_merge = |queued: &&mut LineBatch| {
+            queued.log_stream == gap.log_stream
+                && queued.source == gap.source
+                && queued.lines.iter().all(|line| line.text == end.text)
         };
         self.0.send_modify(|pending| {
-            if let Some(known) = pending.iter_mut().find(is_alike) {
-                known.gap_since_ns = known.gap_since_ns.min(gap.gap_since_ns);
-                known.lines.iter_mut().for_each(|line| line.time_ns = line.time_ns.max(end.time_ns));
+            if let Some(queued) = pending.iter_mut().find(can_merge) {
+                queued.gap_since_ns = queued.gap_since_ns.min(gap.gap_since_ns);
+                queued.lines.iter_mut().for_each(|line| line.time_ns = line.time_ns.max(end.time_ns));
             } else if pending.len() < MAX_PENDING {
                 pending.push_back(gap.clone());
             }

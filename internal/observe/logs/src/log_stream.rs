@@ -140,8 +140,8 @@ impl LogStreamFiles {
     }
 
     fn extend_current(&mut self, span: Option<Span>, end: u64) {
-        let before = self.current.take().map(|current| current.span);
-        let span = before.into_iter().chain(span).reduce(Span::with);
+        let previous = self.current.take().map(|current| current.span);
+        let span = previous.into_iter().chain(span).reduce(Span::with);
         self.current = span.map(|span| Segment { span, bytes: end, replicas: Arc::default() });
     }
 
@@ -275,7 +275,7 @@ impl LogStreamFiles {
     /// Deletes the lines in the oldest file, and records the gap.
     pub(crate) fn evict_oldest(&mut self) -> io::Result<()> {
         let Some(oldest) = self.oldest() else { return Ok(()) };
-        self.state.evicted = Some(self.state.evicted.map_or(oldest, |before| before.with(oldest)));
+        self.state.evicted = Some(self.state.evicted.map_or(oldest, |previous| previous.with(oldest)));
         if self.segments().next().is_none() {
             return self.begin_journal();
         }
@@ -299,8 +299,8 @@ impl LogStreamFiles {
 
     /// Deletes the closed segments whose lines are all older than `time_ns`.
     pub(crate) fn delete_before(&mut self, time_ns: u64) -> io::Result<()> {
-        let is_due = |segment: &Segment| segment.span.latest_ns < time_ns;
-        while let Some((index, segment)) = self.closed.iter().enumerate().find(|(_, segment)| is_due(segment)) {
+        let is_expired = |segment: &Segment| segment.span.latest_ns < time_ns;
+        while let Some((index, segment)) = self.closed.iter().enumerate().find(|(_, segment)| is_expired(segment)) {
             if_present(fs::remove_file(self.dir.join(segment.name())))?;
             self.closed.remove(index);
         }

@@ -45,12 +45,12 @@ impl Logs {
 
     async fn send_stored(&self, request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
         let query = Arc::new(Query::new(&request)?);
-        let own = self.parts().node;
+        let local_node = self.parts().node;
         let host = self.parts().hostname.as_str();
         let is_wanted = |container: &LoggedContainer| {
-            query.wants_containers()
-                && query.wants_service(container.deployment.as_str(), container.service.as_str())
-                && query.wants_replica(container.replica.as_str())
+            query.includes_containers()
+                && query.matches_service(container.deployment.as_str(), container.service.as_str())
+                && query.matches_replica(container.replica.as_str())
         };
         let mut warnings = Vec::new();
         let mut unstored = Vec::new();
@@ -67,11 +67,13 @@ impl Logs {
             );
         }
         let wanted = Arc::clone(&query);
-        let is_searched = move |name: &LogStreamId| name.origin == own || !request.answering.contains(&name.origin.0);
+        let is_searched = move |stream_id: &LogStreamId| {
+            stream_id.origin == local_node || !request.answering.contains(&stream_id.origin.0)
+        };
         let (mut unread, mut cursor) =
             self.disk().with(move |disk| files_to_search(disk, &wanted, is_searched)).await?;
-        cursor.insert(own.to_string(), 0);
-        unstored.retain(|(_, entry)| query.wants(&entry.candidate()));
+        cursor.insert(local_node.to_string(), 0);
+        unstored.retain(|(_, entry)| query.matches(&entry.candidate()));
         unread.extend(unstored.into_iter().map(|(log_stream, entry)| Unread::line(&Arc::new(log_stream), entry)));
         outbox.send_lines(Vec::new(), Some(cursor)).await;
         for warning in warnings {
@@ -107,17 +109,17 @@ impl Logs {
             let permit = permits.acquire_owned().await;
             blocking(move || step().inspect(|_| drop(permit))).await
         });
-        let done = task.join_next().await.and_then(Result::ok);
-        done.unwrap_or_else(|| Err(LogError::SearchAborted.into()))
+        let result = task.join_next().await.and_then(Result::ok);
+        result.unwrap_or_else(|| Err(LogError::SearchAborted.into()))
     }
 
     async fn send_new(&self, mut request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
-        let own = self.parts().node;
+        let local_node = self.parts().node;
         let search = request.search.get_or_insert_default();
         let mut cursor = search.after.take().unwrap_or_default().next;
         // The cursor covers all log streams that this node had, so all lines of any other log stream are new. Drop the
         // time filter, which depends on this node's clock.
-        if cursor.contains_key(&own.to_string()) {
+        if cursor.contains_key(&local_node.to_string()) {
             search.from_ms = None;
         }
         let query = Arc::new(Query::new(&request)?);
@@ -127,21 +129,23 @@ impl Logs {
         loop {
             appended.mark_unchanged();
             let wanted = Arc::clone(&query);
-            let is_wanted = move |name: &LogStreamId| {
-                name.origin == own && wanted.wants_service(name.deployment.as_str(), name.service.as_str())
+            let is_wanted = move |stream_id: &LogStreamId| {
+                stream_id.origin == local_node
+                    && wanted.matches_service(stream_id.deployment.as_str(), stream_id.service.as_str())
             };
-            let read = self.disk().read_after(cursor.clone(), query.since_ns, is_wanted).await?;
-            if read.is_empty() && timeout(IDLE_CHECK_INTERVAL, appended.changed()).await.is_err() {
+            let batches = self.disk().read_after(cursor.clone(), query.since_ns, is_wanted).await?;
+            if batches.is_empty() && timeout(IDLE_CHECK_INTERVAL, appended.changed()).await.is_err() {
                 self.disk().with(Disk::ensure_space).await?;
             }
-            for (name, mut entries) in read {
+            for (stream_id, mut entries) in batches {
                 while !entries.is_empty() {
                     let later = entries.split_off(entries.len().min(MAX_LINES_PER_MESSAGE));
                     let entries = std::mem::replace(&mut entries, later);
-                    let moved = entries.last().map(|last| (name.to_string(), last.number.saturating_add(1)));
-                    cursor.extend(moved.clone());
-                    let lines = self.wanted_lines(name.clone(), entries, Arc::clone(&query)).await?;
-                    outbox.send_lines(lines, Some(Cursor::from_iter(moved))).await;
+                    let new_position =
+                        entries.last().map(|last| (stream_id.to_string(), last.number.saturating_add(1)));
+                    cursor.extend(new_position.clone());
+                    let lines = self.wanted_lines(stream_id.clone(), entries, Arc::clone(&query)).await?;
+                    outbox.send_lines(lines, Some(Cursor::from_iter(new_position))).await;
                 }
             }
         }
@@ -149,14 +153,14 @@ impl Logs {
 
     async fn wanted_lines(
         &self,
-        name: LogStreamId,
+        stream_id: LogStreamId,
         entries: Vec<Entry>,
         query: Arc<Query>,
     ) -> Result<Vec<v1::LogLine>, UserError> {
         let host = self.parts().hostname.to_string();
         self.run_step(move || {
-            let wanted = entries.into_iter().filter(|entry| query.wants(&entry.candidate()));
-            Ok(wanted.map(|entry| entry_to_wire(&name, entry, &host)).collect())
+            let wanted = entries.into_iter().filter(|entry| query.matches(&entry.candidate()));
+            Ok(wanted.map(|entry| entry_to_wire(&stream_id, entry, &host)).collect())
         })
         .await
     }
@@ -182,16 +186,17 @@ fn files_to_search(
 ) -> std::io::Result<(Vec<Unread>, Cursor)> {
     let mut unread = Vec::new();
     let mut cursor = Cursor::new();
-    for (name, log_stream) in &disk.log_streams {
-        if !is_searched(name) || !query.wants_service(name.deployment.as_str(), name.service.as_str()) {
+    for (stream_id, log_stream) in &disk.log_streams {
+        if !is_searched(stream_id) || !query.matches_service(stream_id.deployment.as_str(), stream_id.service.as_str())
+        {
             continue;
         }
-        cursor.insert(name.to_string(), log_stream.next());
-        let name = Arc::new(name.clone());
-        let gap = log_stream.eviction_gap().filter(|gap| query.wants(&gap.candidate()));
-        unread.extend(gap.map(|gap| Unread::line(&name, gap)));
+        cursor.insert(stream_id.to_string(), log_stream.next());
+        let stream_id = Arc::new(stream_id.clone());
+        let gap = log_stream.eviction_gap().filter(|gap| query.matches(&gap.candidate()));
+        unread.extend(gap.map(|gap| Unread::line(&stream_id, gap)));
         let parts = log_stream.parts()?.into_iter().filter(|part| query.overlaps(part.span));
-        unread.extend(parts.map(|part| Unread::part(&name, part)));
+        unread.extend(parts.map(|part| Unread::part(&stream_id, part)));
     }
     Ok((unread, cursor))
 }

@@ -64,12 +64,12 @@ impl Part {
         let mut pieces = Vec::new();
         let mut end = 0;
         let mut next = self.span.first;
-        let mut lacks_block = false;
+        let mut has_hole = false;
         for block in block::locate(&bytes) {
-            lacks_block |= block.start > end;
+            has_hole |= block.start > end;
             end = block.body.end;
             let Some(span) = block.header.span else { continue };
-            if std::mem::take(&mut lacks_block) && span.first > next {
+            if std::mem::take(&mut has_hole) && span.first > next {
                 pieces.push(Piece::Gap(Entry::gap(
                     Span { next: span.first, latest_ns: span.earliest_ns, ..self.span },
                     CORRUPT,
@@ -82,8 +82,8 @@ impl Part {
         if next < self.span.next {
             pieces.push(Piece::Gap(Entry::gap(self.span, CORRUPT)));
         }
-        if let Location::Named(_, known) = &self.location {
-            known.get_or_init(|| pieces.iter().flat_map(Piece::replicas).map(str::to_owned).collect());
+        if let Location::Named(_, replicas_cache) = &self.location {
+            replicas_cache.get_or_init(|| pieces.iter().flat_map(Piece::replicas).map(str::to_owned).collect());
         }
         Ok(pieces)
     }
@@ -91,7 +91,7 @@ impl Part {
     /// Returns the replicas that have lines in this part, or `None` until the part has been read.
     pub(crate) fn replicas(&self) -> Option<&BTreeSet<String>> {
         match &self.location {
-            Location::Named(_, known) => known.get(),
+            Location::Named(_, replicas_cache) => replicas_cache.get(),
             Location::Open(..) => None,
         }
     }

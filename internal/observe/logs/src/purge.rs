@@ -48,20 +48,20 @@ impl Logs {
                 container.has_log && is_selected(container.deployment.as_str(), container.service.as_str())
             })
             .await;
-        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.log_streams.keys().cloned()))).await?;
-        names.retain(|name| is_selected(name.deployment.as_str(), name.service.as_str()));
-        let mut purged = v1::PurgedLogs { has_logs: !names.is_empty(), warnings, ..Default::default() };
-        for name in names {
+        let mut stream_ids = self.disk().with(|disk| Ok(Vec::from_iter(disk.log_streams.keys().cloned()))).await?;
+        stream_ids.retain(|stream_id| is_selected(stream_id.deployment.as_str(), stream_id.service.as_str()));
+        let mut purged = v1::PurgedLogs { has_logs: !stream_ids.is_empty(), warnings, ..Default::default() };
+        for stream_id in stream_ids {
             if request.all_lines {
-                self.with_log_stream(&name, LogStreamFiles::delete_all).await?;
+                self.with_log_stream(&stream_id, LogStreamFiles::delete_all).await?;
                 continue;
             }
-            for part in self.with_log_stream(&name, LogStreamFiles::close_all).await? {
+            for part in self.with_log_stream(&stream_id, LogStreamFiles::close_all).await? {
                 let span = part.span;
                 let request = Arc::clone(&request);
                 let Some((blocks, lines)) = blocking(move || redact(&part, &request.texts)).await? else { continue };
-                self.with_log_stream(&name, move |log_stream| log_stream.replace_segment(span, &blocks)).await?;
-                if name.origin == self.parts().node {
+                self.with_log_stream(&stream_id, move |log_stream| log_stream.replace_segment(span, &blocks)).await?;
+                if stream_id.origin == self.parts().node {
                     purged.lines += lines;
                 }
             }
@@ -73,12 +73,12 @@ impl Logs {
 
     async fn with_log_stream<T: Default + Send + 'static>(
         &self,
-        name: &LogStreamId,
+        stream_id: &LogStreamId,
         work: impl FnOnce(&mut LogStreamFiles) -> io::Result<T> + Send + 'static,
     ) -> Result<T, UserError> {
-        let name = name.clone();
+        let stream_id = stream_id.clone();
         self.disk()
-            .with(move |disk: &mut Disk| disk.log_streams.get_mut(&name).map_or_else(|| Ok(T::default()), work))
+            .with(move |disk: &mut Disk| disk.log_streams.get_mut(&stream_id).map_or_else(|| Ok(T::default()), work))
             .await
     }
 }

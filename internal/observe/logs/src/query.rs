@@ -39,7 +39,7 @@ pub(crate) struct Query {
     /// The current replicas, with their services.
     replicas: BTreeMap<String, String>,
     /// The services whose former replicas count toward the tail. `None` means all services.
-    with_former: Option<BTreeSet<String>>,
+    services_with_former_replicas: Option<BTreeSet<String>>,
 }
 
 impl Query {
@@ -60,33 +60,35 @@ impl Query {
             text: text_of(&search)?,
             tail: request.tail,
             replicas: request.replicas.clone(),
-            with_former: (!search.includes_removed).then(|| request.services_without_replica.iter().cloned().collect()),
+            services_with_former_replicas: (!search.includes_removed)
+                .then(|| request.services_without_replica.iter().cloned().collect()),
             fields: search.fields,
         })
     }
 
-    pub(crate) fn wants_service(&self, deployment: &str, service: &str) -> bool {
+    pub(crate) fn matches_service(&self, deployment: &str, service: &str) -> bool {
         deployment == self.deployment && (self.service.is_empty() || service == self.service)
     }
 
-    pub(crate) fn wants_replica(&self, replica: &str) -> bool {
+    pub(crate) fn matches_replica(&self, replica: &str) -> bool {
         self.replica.is_empty() || replica == self.replica
     }
 
     /// Returns whether a line's source matches. A gap for a whole service has no replica, and always matches.
-    fn wants_source(&self, source: &Source) -> bool {
+    fn matches_source(&self, source: &Source) -> bool {
         source.replica.is_empty()
-            || (self.wants_replica(&source.replica) && self.revision.is_none_or(|revision| revision == source.revision))
+            || (self.matches_replica(&source.replica)
+                && self.revision.is_none_or(|revision| revision == source.revision))
     }
 
-    pub(crate) fn wants_containers(&self) -> bool {
+    pub(crate) fn includes_containers(&self) -> bool {
         self.streams.contains(&LogStream::Stdout)
     }
 
     /// Returns false if no line in the block can match.
-    pub(crate) fn wants_block(&self, header: &Header) -> bool {
+    pub(crate) fn may_match_block(&self, header: &Header) -> bool {
         self.streams.iter().chain([&LogStream::Lost]).any(|stream| header.has(*stream))
-            && header.sources.iter().any(|source| self.wants_source(source))
+            && header.sources.iter().any(|source| self.matches_source(source))
     }
 
     pub(crate) fn overlaps(&self, span: Span) -> bool {
@@ -107,10 +109,10 @@ impl Query {
 
     /// Returns whether a line matches. A gap matches regardless of its text, because the missing lines might have
     /// matched.
-    pub(crate) fn wants(&self, line: &Candidate<'_>) -> bool {
+    pub(crate) fn matches(&self, line: &Candidate<'_>) -> bool {
         line.time_ns >= self.since_ns
             && line.since_ns < self.until_ns
-            && self.wants_source(line.source)
+            && self.matches_source(line.source)
             && (line.stream == LogStream::Lost
                 || (self.streams.contains(&line.stream) && self.has_text(line.text) && self.has_fields(line.text)))
     }
@@ -139,9 +141,9 @@ impl Query {
     /// those of all former replicas of a service. Returns `None` for lines that a tail excludes.
     pub(crate) fn tail_group<'a>(&self, service: &'a str, replica: &'a str) -> Option<&'a str> {
         if !self.replica.is_empty() || self.replicas.contains_key(replica) {
-            return self.wants_replica(replica).then_some(replica);
+            return self.matches_replica(replica).then_some(replica);
         }
-        self.with_former.as_ref().is_none_or(|services| services.contains(service)).then_some(service)
+        self.services_with_former_replicas.as_ref().is_none_or(|services| services.contains(service)).then_some(service)
     }
 
     /// Returns all groups that a service's lines can belong to.
@@ -149,7 +151,11 @@ impl Query {
         if !self.replica.is_empty() {
             return vec![&self.replica];
         }
-        let current = self.replicas.iter().filter(|(_, own)| *own == service).map(|(replica, _)| replica.as_str());
+        let current = self
+            .replicas
+            .iter()
+            .filter(|(_, replica_service)| *replica_service == service)
+            .map(|(replica, _)| replica.as_str());
         current.chain(self.tail_group(service, "")).collect()
     }
 }
@@ -203,7 +209,7 @@ mod tests {
     }
 
     fn finds(search: v1::LogSearch, text: &str) -> bool {
-        query(search).unwrap().wants(&Candidate {
+        query(search).unwrap().matches(&Candidate {
             source: &Source::default(),
             since_ns: 1,
             time_ns: 1,

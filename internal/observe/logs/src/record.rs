@@ -35,8 +35,8 @@ impl Logs {
         let log_stream = LogStreamId { deployment, service, origin: parts.node };
         let batch = LineBatch { log_stream: log_stream.clone(), source, lines, gap_since_ns: 0, position: None };
         self.disk().append(batch).await.inspect_err(|error| {
-            let what = if stream == LogStream::Build { "build output" } else { "failed requests" };
-            let text = format!("{what} could not be stored: {}", error.message);
+            let description = if stream == LogStream::Build { "build output" } else { "failed requests" };
+            let text = format!("{description} could not be stored: {}", error.message);
             let lines = vec![LogLine { time_ns, stream: LogStream::Lost, text }];
             // The gap applies to the whole service, so that a search finds it regardless of the requested source.
             self.0.gaps.add(&LineBatch {

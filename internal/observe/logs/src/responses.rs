@@ -61,11 +61,11 @@ pub(crate) fn line_to_wire(line: LogLine) -> v1::LogLine {
 
 /// Converts an entry to its API message. A gap for a whole service has no host, so it is attributed to the local node,
 /// whose files lack the lines.
-pub(crate) fn entry_to_wire(log_stream: &LogStreamId, entry: Entry, own_host: &str) -> v1::LogLine {
+pub(crate) fn entry_to_wire(log_stream: &LogStreamId, entry: Entry, local_host: &str) -> v1::LogLine {
     let Entry { number, source, line, .. } = entry;
     v1::LogLine {
         replica_id: source.replica.clone(),
-        host: if source.host.is_empty() { own_host.to_owned() } else { source.host.clone() },
+        host: if source.host.is_empty() { local_host.to_owned() } else { source.host.clone() },
         service: log_stream.service.to_string(),
         revision: source.revision,
         number,

@@ -54,7 +54,7 @@ impl Unread {
 fn pieces(log_stream: &Arc<LogStreamId>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
     let unread = |piece: Piece| match piece {
         Piece::Gap(gap) => Some(Unread::line(log_stream, gap)),
-        Piece::Block(block) if query.wants_block(&block.header) => Some(Unread {
+        Piece::Block(block) if query.may_match_block(&block.header) => Some(Unread {
             log_stream: Arc::clone(log_stream),
             span: block.span,
             content: Content::Block(Box::new(block)),
@@ -66,13 +66,13 @@ fn pieces(log_stream: &Arc<LogStreamId>, part: &Part, query: &Query) -> io::Resu
 }
 
 /// Returns the matching lines, or a gap if the block is corrupt.
-fn wanted_entries(block: &Block, query: &Query) -> io::Result<Vec<Entry>> {
+fn matching_entries(block: &Block, query: &Query) -> io::Result<Vec<Entry>> {
     let body = block.body()?;
     let selected = block.header.texts(&body).and_then(|texts| {
         if !block.header.has(LogStream::Lost) && !query.may_match(&texts) {
             return Some(Vec::new());
         }
-        block.header.select(&body, &texts, |line| query.wants(line))
+        block.header.select(&body, &texts, |line| query.matches(line))
     });
     Ok(selected.unwrap_or_else(|| vec![block.gap()]))
 }
@@ -82,27 +82,27 @@ fn size(entry: &Entry) -> usize {
 }
 
 /// The matching lines of one block, in chronological order.
-type Sorted = (Arc<LogStreamId>, VecDeque<Entry>);
+type SortedLines = (Arc<LogStreamId>, VecDeque<Entry>);
 
 pub(crate) struct Scan {
     query: Arc<Query>,
     /// Set while the scan is searching for the blocks of a tail.
     tail: Option<Tail>,
     /// For each tail group, how many more lines to skip before its tail starts.
-    surplus: BTreeMap<String, u64>,
+    lines_to_skip: BTreeMap<String, u64>,
     /// Keyed by earliest timestamp. In this map and the next, the last number in the key only breaks ties.
     unread: BTreeMap<(u64, u64), Unread>,
     /// Keyed by the timestamp and sequence number of the first line.
-    buffered: BTreeMap<(u64, u64, u64), Sorted>,
+    buffered: BTreeMap<(u64, u64, u64), SortedLines>,
     buffered_bytes: usize,
     serial: u64,
 }
 
 impl Scan {
     pub(crate) fn new(query: Arc<Query>, unread: Vec<Unread>) -> Scan {
-        let (surplus, buffered) = Default::default();
+        let (lines_to_skip, buffered) = Default::default();
         let mut scan =
-            Scan { query, tail: None, surplus, unread: BTreeMap::new(), buffered, buffered_bytes: 0, serial: 0 };
+            Scan { query, tail: None, lines_to_skip, unread: BTreeMap::new(), buffered, buffered_bytes: 0, serial: 0 };
         match scan.query.tail {
             Some(lines) => scan.tail = Some(Tail::new(lines, unread)),
             None => scan.add_unread(unread),
@@ -116,13 +116,13 @@ impl Scan {
 
     /// Returns the next lines, which may be none.
     pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<LogStreamId>, Entry)>> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut found = Vec::new();
         let mut bytes = 0;
         while !self.is_done() && bytes < STEP_BYTES {
             if self.must_read() {
                 self.read_next()?;
-                if began.elapsed() > STEP_TIMEOUT {
+                if started_at.elapsed() > STEP_TIMEOUT {
                     break;
                 }
             } else if let Some((log_stream, entry)) =
@@ -146,9 +146,9 @@ impl Scan {
             if tail.step_back(&self.query)? {
                 self.tail = Some(tail);
             } else {
-                let (chosen, surplus) = tail.finish();
-                self.surplus = surplus;
-                self.add_unread(chosen);
+                let (selected_blocks, lines_to_skip) = tail.finish();
+                self.lines_to_skip = lines_to_skip;
+                self.add_unread(selected_blocks);
             }
             return Ok(());
         }
@@ -157,7 +157,7 @@ impl Scan {
             Content::Part(part) => {
                 return pieces(&log_stream, &part, &self.query).map(|pieces| self.add_unread(pieces));
             }
-            Content::Block(block) => wanted_entries(&block, &self.query)?,
+            Content::Block(block) => matching_entries(&block, &self.query)?,
             Content::Line(line) => vec![line],
         };
         if let Some(groups) = groups {
@@ -195,12 +195,12 @@ impl Scan {
     }
 
     fn is_in_tail(&mut self, log_stream: &LogStreamId, entry: &Entry) -> bool {
-        if self.surplus.is_empty() || entry.line.stream == LogStream::Lost {
+        if self.lines_to_skip.is_empty() || entry.line.stream == LogStream::Lost {
             return true;
         }
         let group = self.query.tail_group(log_stream.service.as_str(), &entry.source.replica);
-        let Some(surplus @ 1..) = group.and_then(|group| self.surplus.get_mut(group)) else { return true };
-        *surplus -= 1;
+        let Some(lines_to_skip @ 1..) = group.and_then(|group| self.lines_to_skip.get_mut(group)) else { return true };
+        *lines_to_skip -= 1;
         false
     }
 }

@@ -40,7 +40,7 @@ struct SearchContext {
 /// A search whose nodes have started responding.
 pub struct Search {
     context: SearchContext,
-    stored: Option<opening::Opened>,
+    stored_lines: Option<opening::OpenedSearch>,
     follows: bool,
     supports_batches: bool,
     started_ms: u64,
@@ -59,25 +59,25 @@ impl Logs {
         let request = node_request(&view, request, started_ms);
         let context = SearchContext { logs: self.clone(), query: Arc::new(Query::new(&request)?), request, only_node };
         let is_resumed = follows && context.request.search.as_ref().is_some_and(|search| search.after.is_some());
-        let stored = if is_resumed { None } else { Some(opening::open(&context).await) };
-        Ok(Search { context, stored, follows, supports_batches, started_ms })
+        let stored_lines = if is_resumed { None } else { Some(opening::open(&context).await) };
+        Ok(Search { context, stored_lines, follows, supports_batches, started_ms })
     }
 }
 
 impl Search {
     /// Returns whether any node has stored lines for the deployment or service.
     pub fn has_stored_logs(&self) -> bool {
-        self.stored.as_ref().is_some_and(opening::Opened::has_stored_logs)
+        self.stored_lines.as_ref().is_some_and(opening::OpenedSearch::has_stored_logs)
     }
 
     /// Returns the stored lines in chronological order. With `follow`, then streams new lines until the deployment is
     /// deleted.
     pub fn responses(self) -> ResponseStream<v1::LogsResponse> {
-        let Search { mut context, stored, follows, supports_batches, started_ms } = self;
+        let Search { mut context, stored_lines, follows, supports_batches, started_ms } = self;
         response_stream(move |outbox| async move {
             let client = Client { outbox, supports_batches, deployment: context.request.deployment.clone() };
             let mut missing = BTreeSet::new();
-            if let Some(opened) = stored {
+            if let Some(opened) = stored_lines {
                 for (host, warning) in opened.warnings {
                     client.outbox.warn(&host, warning).await;
                 }
@@ -155,8 +155,8 @@ impl SearchContext {
     /// Returns the replicas on a node that the search selects.
     fn replicas_on<'v>(&self, view: &'v View, node: &Node) -> Vec<&'v ReplicaObserved> {
         let is_wanted = |replica: &&ReplicaObserved| {
-            self.query.wants_service(replica.deployment.as_str(), replica.service.as_str())
-                && self.query.wants_replica(replica.id.as_str())
+            self.query.matches_service(replica.deployment.as_str(), replica.service.as_str())
+                && self.query.matches_replica(replica.id.as_str())
         };
         view.on_node::<ReplicaObserved>(node.id).filter(is_wanted).collect()
     }

@@ -54,8 +54,8 @@ impl SharedDisk {
         }
     }
 
-    pub(crate) async fn append(&self, printed: LineBatch) -> Result<(), UserError> {
-        self.with(|disk| disk.append(printed)).await?;
+    pub(crate) async fn append(&self, batch: LineBatch) -> Result<(), UserError> {
+        self.with(|disk| disk.append(batch)).await?;
         self.0.appended.send_replace(());
         Ok(())
     }
@@ -75,25 +75,26 @@ impl SharedDisk {
     ) -> Result<Vec<(LogStreamId, Vec<Entry>)>, UserError> {
         let shared = self.clone();
         blocking(move || {
-            let mut behind = shared.locked(|disk| {
-                let mut behind = Vec::new();
-                for (name, log_stream) in disk.log_streams.iter().filter(|(name, _)| wanted(name)) {
-                    let number = cursor.get(&name.to_string()).copied().unwrap_or(0);
+            let mut pending = shared.locked(|disk| {
+                let mut pending = Vec::new();
+                for (stream_id, log_stream) in disk.log_streams.iter().filter(|(stream_id, _)| wanted(stream_id)) {
+                    let number = cursor.get(&stream_id.to_string()).copied().unwrap_or(0);
                     let gap = log_stream.eviction_gap().filter(|gap| gap.number >= number);
-                    behind
-                        .extend(log_stream.part_from(number, since_ns)?.map(|part| (name.clone(), number, gap, part)));
+                    pending.extend(
+                        log_stream.part_from(number, since_ns)?.map(|part| (stream_id.clone(), number, gap, part)),
+                    );
                 }
-                Ok(behind)
+                Ok(pending)
             })?;
             // Log streams with few new lines come first.
-            behind.sort_by_key(|(_, number, _, part)| part.span.next.saturating_sub(part.span.first.max(*number)));
+            pending.sort_by_key(|(_, number, _, part)| part.span.next.saturating_sub(part.span.first.max(*number)));
             let mut read = Vec::new();
             let mut bytes = 0;
-            for (name, number, gap, part) in behind {
+            for (stream_id, number, gap, part) in pending {
                 let entries = Vec::from_iter(gap.into_iter().chain(part.entries_from(number, READ_BYTES_PER_STREAM)?));
                 bytes += entries.iter().map(|entry| entry.line.text.len() + 1).sum::<usize>();
                 if !entries.is_empty() {
-                    read.push((name, entries));
+                    read.push((stream_id, entries));
                 }
                 if bytes >= READ_BYTES {
                     break;
@@ -109,6 +110,6 @@ impl SharedDisk {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, UserError> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
-    Ok(done.map_err(LogError::from)?)
+    let outcome = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
+    Ok(outcome.map_err(LogError::from)?)
 }

@@ -4,35 +4,38 @@ use jaco_proto::v1::BackupStatus;
 use jaco_proto::v1::backup_status::Task;
 use jaco_state::View;
 
-use crate::problem::{Kind, Problem, cause_among};
+use crate::problem::{Kind, Problem, first_root_cause};
 
 const ADVICE: &str = "see `jaco backup status`";
 
 /// Returns the backup problems. `candidates` contains the possible root causes.
-pub(crate) fn find(view: &View, now_ms: u64, is_limited: bool, known: &[Problem]) -> Vec<Problem> {
-    let Some(status) = jaco_backup::status(view, None, is_limited, now_ms) else { return Vec::new() };
+pub(crate) fn find(view: &View, now_ms: u64, is_scoped: bool, candidates: &[Problem]) -> Vec<Problem> {
+    let Some(status) = jaco_backup::status(view, None, is_scoped, now_ms) else { return Vec::new() };
     if status.is_paused {
         let advice = "if no other cluster writes to the repository, run `jaco backup resume`";
         return vec![Problem::new(Kind::Backup, "repository", "backups are paused", advice)];
     }
-    let of_store = status.tasks.iter().find(|task| task.task == "store").and_then(of_task);
-    let explained = |task: &Task| {
-        let problem = of_task(task)?;
+    let store_problem = status.tasks.iter().find(|task| task.task == "store").and_then(task_problem);
+    let problem_with_cause = |task: &Task| {
+        let problem = task_problem(task)?;
         // Every backup includes the cluster state, so an unavailable repository makes all of them fail.
-        let other = of_store.iter().filter(|store| store.id() != problem.id());
-        let dead_nodes =
-            known.iter().filter(|known| known.kind == Kind::NodeDown && needs(&status, task, &known.subject));
-        let of_repository = known.iter().filter(|known| known.kind == Kind::NodeDown && known.subject == status.node);
-        Some(Problem { cause: cause_among(of_repository.chain(dead_nodes).chain(other)), ..problem })
+        let other = store_problem.iter().filter(|store| store.id() != problem.id());
+        let down_nodes = candidates.iter().filter(|candidates| {
+            candidates.kind == Kind::NodeDown && has_volume_on(&status, task, &candidates.subject)
+        });
+        let repository_node_down = candidates
+            .iter()
+            .filter(|candidates| candidates.kind == Kind::NodeDown && candidates.subject == status.node);
+        Some(Problem { cause: first_root_cause(repository_node_down.chain(down_nodes).chain(other)), ..problem })
     };
-    status.tasks.iter().filter_map(explained).collect()
+    status.tasks.iter().filter_map(problem_with_cause).collect()
 }
 
-fn needs(status: &BackupStatus, task: &Task, host: &str) -> bool {
+fn has_volume_on(status: &BackupStatus, task: &Task, host: &str) -> bool {
     status.volumes.iter().any(|volume| volume.deployment == task.deployment && volume.host == host)
 }
 
-fn of_task(task: &Task) -> Option<Problem> {
+fn task_problem(task: &Task) -> Option<Problem> {
     let (subject, name) = match task.task.as_str() {
         "store" => ("store", "the cluster state backup".to_owned()),
         "volumes" => (task.deployment.as_str(), format!("the backup of {}", task.deployment)),

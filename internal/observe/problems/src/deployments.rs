@@ -8,18 +8,23 @@ use jaco_types::{
     RunTrigger, ServiceName, service_key,
 };
 
-use crate::Facts;
-use crate::problem::{Kind, Problem, cause_among};
+use crate::DetectionInputs;
+use crate::problem::{Kind, Problem, first_root_cause};
 use crate::replicas::Service;
 
 /// Returns the deployment's problems. `node_problems` are possible root causes.
-pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes: &[Problem]) -> Vec<Problem> {
+pub(crate) fn find(
+    view: &View,
+    inputs: &DetectionInputs,
+    deployment: &Deployment,
+    node_problems: &[Problem],
+) -> Vec<Problem> {
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     let Some(revision) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
     let mut problems = Vec::from_iter(waiting_data(deployment));
     for name in view.jobs_of(deployment).into_keys() {
         let job = view.get::<Job>(&service_key(&deployment.name, name));
-        problems.extend(job.and_then(|job| failed_job(view, job, deployment, of_nodes)));
+        problems.extend(job.and_then(|job| failed_job(view, job, deployment, node_problems)));
     }
     problems.extend(failed_rollout(view, deployment, revision));
 
@@ -33,9 +38,9 @@ pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes
             continue;
         }
         let replicas = replicas.remove(name).unwrap_or_default();
-        let service = Service::new(view, facts.now_ms, (deployment, revision), (name, spec), &replicas);
-        for problem in service.problems(of_nodes) {
-            if problem.kind == Kind::ReplicasMissing && service.only_waits_for_others() {
+        let service = Service::new(view, inputs.now_ms, (deployment, revision), (name, spec), &replicas);
+        for problem in service.problems(node_problems) {
+            if problem.kind == Kind::ReplicasMissing && service.has_no_own_failure() {
                 blocked.push(problem);
             } else {
                 problems.push(problem);
@@ -43,7 +48,7 @@ pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes
         }
     }
     // A service that has not started yet is blocked by whatever else is wrong in the deployment.
-    let cause = cause_among(problems.iter().filter(|problem| blocks_others(problem, deployment)));
+    let cause = first_root_cause(problems.iter().filter(|problem| blocks_others(problem, deployment)));
     problems.extend(
         blocked.into_iter().map(|problem| Problem { cause: problem.cause.clone().or(cause.clone()), ..problem }),
     );
@@ -93,7 +98,7 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
     Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) })
 }
 
-fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Problem]) -> Option<Problem> {
+fn failed_job(view: &View, job: &Job, deployment: &Deployment, node_problems: &[Problem]) -> Option<Problem> {
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
     let last = failures.clone().next()?;
     let first = failures.last()?;
@@ -106,11 +111,11 @@ fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Probl
     let what = format!("the last run of job {subject} failed: {}", last.reason);
     let advice = format!("check `jaco job logs {subject}`, and retry with `jaco job run {subject}`");
     let host = view.get::<ReplicaDesired>(last.replica.as_str()).map(|replica| replica.hostname.as_str());
-    let its_node =
-        of_nodes.iter().filter(|problem| problem.kind == Kind::NodeDown && Some(problem.subject.as_str()) == host);
+    let host_problems =
+        node_problems.iter().filter(|problem| problem.kind == Kind::NodeDown && Some(problem.subject.as_str()) == host);
     Some(Problem {
         since_ms: first.ended_at_ms,
-        cause: cause_among(its_node),
+        cause: first_root_cause(host_problems),
         ..Problem::new(Kind::JobFailed, subject, &what, &advice)
     })
 }

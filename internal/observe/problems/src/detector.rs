@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::nodes::no_quorum;
 use crate::problem::Problem;
-use crate::{Facts, Selection, find};
+use crate::{DetectionInputs, Selection, find};
 
 /// Other nodes are queried at most this often, regardless of the number of clients.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,10 +23,10 @@ const RESPONSE_TTL: Duration = Duration::from_secs(60);
 /// Provides the data that only the daemon has.
 pub trait Sources: Send + Sync + 'static {
     /// Returns this node's health data.
-    fn own_health(&self) -> v1::Vitals;
+    fn local_health(&self) -> v1::Vitals;
 
     /// Fetches another node's health data. It must finish quickly, because `jaco status` waits for it.
-    fn health_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>>;
+    fn fetch_health<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>>;
 
     /// Returns how long this node has had no quorum. Returns `None` if it has a quorum, or if the outage is still
     /// within the duration of a normal election.
@@ -39,12 +39,12 @@ pub struct Findings {
     /// All problems, including expected ones.
     pub problems: Vec<Problem>,
     /// The nodes without current health data, whose local problems therefore cannot be detected.
-    pub unseen: BTreeSet<Hostname>,
+    pub unobserved_nodes: BTreeSet<Hostname>,
 }
 
 impl Findings {
     /// Returns the problems that are shown to operators.
-    pub fn shown(self) -> impl Iterator<Item = Problem> {
+    pub fn into_visible(self) -> impl Iterator<Item = Problem> {
         self.problems.into_iter().filter(|problem| !problem.is_expected)
     }
 }
@@ -71,8 +71,8 @@ impl ProblemDetector {
     }
 
     /// Returns this node's health data, for responding to another node's query.
-    pub fn own_health(&self) -> v1::Vitals {
-        self.sources.own_health()
+    pub fn local_health(&self) -> v1::Vitals {
+        self.sources.local_health()
     }
 
     /// Returns the problem for this node if it has no quorum.
@@ -83,11 +83,11 @@ impl ProblemDetector {
 
     /// Detects the problems in a view.
     pub async fn detect(&self, view: &View, selection: Selection<'_>) -> Findings {
-        let facts = Facts { vitals: self.vitals(view).await, now_ms: self.clock.now_ms() };
-        let is_unseen = |node: &&Node| facts.vitals.get(&node.id).is_none_or(|vitals| vitals.disks.is_empty());
+        let inputs = DetectionInputs { vitals: self.vitals(view).await, now_ms: self.clock.now_ms() };
+        let is_unobserved = |node: &&Node| inputs.vitals.get(&node.id).is_none_or(|vitals| vitals.disks.is_empty());
         Findings {
-            unseen: view.list::<Node>().filter(is_unseen).map(|node| node.hostname.clone()).collect(),
-            problems: self.no_quorum_problem().into_iter().chain(find(view, &facts, selection)).collect(),
+            unobserved_nodes: view.list::<Node>().filter(is_unobserved).map(|node| node.hostname.clone()).collect(),
+            problems: self.no_quorum_problem().into_iter().chain(find(view, &inputs, selection)).collect(),
         }
     }
 
@@ -96,8 +96,9 @@ impl ProblemDetector {
             |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive());
         let mut cache = self.cache.lock().await;
         if cache.queried_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
-            let others = view.list::<Node>().filter(|node| node.id != self.node && is_responsive(node.id));
-            let responses = join_all(others.map(|node| async { (node.id, self.sources.health_of(node).await) })).await;
+            let peers = view.list::<Node>().filter(|node| node.id != self.node && is_responsive(node.id));
+            let responses =
+                join_all(peers.map(|node| async { (node.id, self.sources.fetch_health(node).await) })).await;
             let now = Instant::now();
             cache
                 .responses
@@ -105,7 +106,7 @@ impl ProblemDetector {
             cache.queried_at = Some(now);
         }
         cache.responses.retain(|node, (at, _)| at.elapsed() < RESPONSE_TTL && is_responsive(*node));
-        let others = cache.responses.iter().map(|(node, (_, vitals))| (*node, vitals.clone()));
-        others.chain([(self.node, self.own_health())]).collect()
+        let peers = cache.responses.iter().map(|(node, (_, vitals))| (*node, vitals.clone()));
+        peers.chain([(self.node, self.local_health())]).collect()
     }
 }

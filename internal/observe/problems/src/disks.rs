@@ -2,7 +2,7 @@
 
 use jaco_proto::v1;
 
-use crate::node_health::DiskWatch;
+use crate::node_health::DiskForecaster;
 
 /// How often the disks' growth rates are recalculated.
 const FORECAST_INTERVAL_MS: u64 = 5 * 60_000;
@@ -29,13 +29,13 @@ pub struct Disks {
 
 /// Tracks the growth of the data directory's disk and Docker's disk.
 #[derive(Debug, Default)]
-pub struct DiskWatches {
-    data: DiskWatch,
-    engine: DiskWatch,
+pub struct DiskForecasters {
+    data: DiskForecaster,
+    engine: DiskForecaster,
     forecast_at_ms: u64,
 }
 
-impl DiskWatches {
+impl DiskForecasters {
     /// Returns the disk reports for the node's health data. `history` returns the node's own time series, and is
     /// queried every five minutes.
     pub fn report(
@@ -46,18 +46,18 @@ impl DiskWatches {
     ) -> Vec<v1::vitals::Disk> {
         if now_ms.abs_diff(self.forecast_at_ms) >= FORECAST_INTERVAL_MS {
             self.forecast_at_ms = now_ms;
-            let periods = DiskWatch::PERIODS_MS.map(|period_ms| {
+            let periods = DiskForecaster::PERIODS_MS.map(|period_ms| {
                 let since_ms = now_ms.saturating_sub(period_ms);
-                history(&v1::UsageHistoryRequest { since_ms, points: DiskWatch::POINTS, ..Default::default() })
+                history(&v1::UsageHistoryRequest { since_ms, points: DiskForecaster::POINTS, ..Default::default() })
             });
-            for (watch, quantity) in [(&mut self.data, "disk_bytes"), (&mut self.engine, "engine_disk_bytes")] {
+            for (forecaster, quantity) in [(&mut self.data, "disk_bytes"), (&mut self.engine, "engine_disk_bytes")] {
                 let curves = periods.each_ref().map(|curves| curves.iter().find(|curve| curve.quantity == quantity));
-                watch.update_rates(curves.map(|curve| curve.map_or(&[][..], |curve| &curve.means)));
+                forecaster.update_rates(curves.map(|curve| curve.map_or(&[][..], |curve| &curve.means)));
             }
         }
-        let report = |(watch, disk): (&mut DiskWatch, Option<Disk>)| {
+        let report = |(forecaster, disk): (&mut DiskForecaster, Option<Disk>)| {
             let Disk { directory, used_bytes, free_bytes } = disk?;
-            Some(watch.report(directory, free_bytes, used_bytes.saturating_add(free_bytes), now_ms))
+            Some(forecaster.report(directory, free_bytes, used_bytes.saturating_add(free_bytes), now_ms))
         };
         [(&mut self.data, Some(disks.data)), (&mut self.engine, disks.engine)].into_iter().filter_map(report).collect()
     }
@@ -84,7 +84,7 @@ mod tests {
             vec![v1::Curve { quantity: "engine_disk_bytes".to_owned(), means, ..Default::default() }]
         };
         let disks = Disks { data: disk("/data"), engine: Some(disk("/engine")) };
-        let reports = DiskWatches::default().report(disks, history, NOW_MS);
+        let reports = DiskForecasters::default().report(disks, history, NOW_MS);
         assert_eq!(
             Vec::from_iter(reports.iter().map(|disk| (disk.folder.as_str(), disk.size_bytes, disk.full_in_ms))),
             [("/data", 1_500, None), ("/engine", 1_500, Some(1_000))]
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_history_is_read_every_five_minutes_and_after_the_clock_went_back() {
-        let mut watches = DiskWatches::default();
+        let mut watches = DiskForecasters::default();
         let mut periods_read_at = |now_ms: u64| {
             let periods_ms = RefCell::new(Vec::new());
             let history = |request: &v1::UsageHistoryRequest| {

@@ -34,13 +34,13 @@ use jaco_state::View;
 use jaco_types::{AlertState, CLUSTER_KEY, Deployment, NodeId};
 
 pub use detector::{Findings, ProblemDetector, Sources};
-pub use disks::{Disk, DiskWatches, Disks};
-pub use node_health::{DiskWatch, RecentResponses};
+pub use disks::{Disk, DiskForecasters, Disks};
+pub use node_health::{DiskForecaster, RecentResponses};
 pub use problem::{Kind, Problem};
 
 /// The inputs that [`find`] needs in addition to the view.
 #[derive(Debug, Clone, Default)]
-pub struct Facts {
+pub struct DetectionInputs {
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The health data of the nodes that responded recently.
@@ -53,40 +53,45 @@ pub struct Selection<'a> {
     /// Only the problems of this deployment, with their root causes.
     pub deployment: Option<&'a str>,
     /// Whether the caller has a scoped token, and may see only the deployments in the view, without node details.
-    pub is_limited: bool,
+    pub is_scoped: bool,
 }
 
 /// Returns the problems, including expected ones. Critical problems come first, and root causes precede symptoms within
 /// each severity.
-pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem> {
-    let is_selected = |name: &str| selection.deployment.is_none_or(|wanted| wanted == name);
+pub fn find(view: &View, inputs: &DetectionInputs, selection: Selection<'_>) -> Vec<Problem> {
+    let is_selected = |name: &str| selection.deployment.is_none_or(|selected| selected == name);
     let mut problems = nodes::down(view);
-    if !selection.is_limited {
-        problems.extend(nodes::impaired(view, facts));
-        problems.extend(nodes::flapping(view, facts.now_ms));
+    if !selection.is_scoped {
+        problems.extend(nodes::impaired(view, inputs));
+        problems.extend(nodes::flapping(view, inputs.now_ms));
     }
-    let of_nodes = problems.len();
+    let node_problem_count = problems.len();
     for deployment in view.list::<Deployment>().filter(|deployment| is_selected(deployment.name.as_str())) {
-        let found = deployments::find(view, facts, deployment, problems.get(..of_nodes).unwrap_or_default());
+        let found = deployments::find(view, inputs, deployment, problems.get(..node_problem_count).unwrap_or_default());
         problems.extend(found);
     }
     problems.extend(volumes::find(view));
-    problems.extend(sandboxes::find(view, facts));
-    problems.extend(routes::find(view, facts, &problems));
-    problems.extend(certificates::find(view, facts.now_ms));
-    problems.extend(backups::find(view, facts.now_ms, selection.is_limited, &problems));
-    if !selection.is_limited {
+    problems.extend(sandboxes::find(view, inputs));
+    problems.extend(routes::find(view, inputs, &problems));
+    problems.extend(certificates::find(view, inputs.now_ms));
+    problems.extend(backups::find(view, inputs.now_ms, selection.is_scoped, &problems));
+    if !selection.is_scoped {
         problems.extend(alert_targets::find(view));
     }
     if selection.deployment.is_some() {
-        let is_own = |problem: &Problem| problem.deployment.as_ref().is_some_and(|name| is_selected(name.as_str()));
-        let causes =
-            Vec::from_iter(problems.iter().filter(|problem| is_own(problem)).filter_map(|own| own.cause.clone()));
-        problems.retain(|problem| is_own(problem) || causes.contains(&problem.id()));
+        let is_in_selection =
+            |problem: &Problem| problem.deployment.as_ref().is_some_and(|name| is_selected(name.as_str()));
+        let causes = Vec::from_iter(
+            problems
+                .iter()
+                .filter(|problem| is_in_selection(problem))
+                .filter_map(|problem_in_selection| problem_in_selection.cause.clone()),
+        );
+        problems.retain(|problem| is_in_selection(problem) || causes.contains(&problem.id()));
     }
     for problem in &mut problems {
         apply_alert_start_time(view, problem);
-        problem.is_critical &= !problem.is_of_preview(view);
+        problem.is_critical &= !problem.affects_preview(view);
     }
     problems.sort_by_key(|problem| (!problem.is_critical, problem.cause.is_some(), problem.kind));
     problems

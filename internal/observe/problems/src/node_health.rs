@@ -37,11 +37,11 @@ impl RecentResponses {
         if requests == 0 || (self.0.len() >= MAX_ROUTES && !self.0.contains_key(&route)) {
             return;
         }
-        let of_route = self.0.entry(route).or_default();
+        let route_samples = self.0.entry(route).or_default();
         let responses = Minute { requests, errors };
-        of_route.samples.push_back((time_ms, responses));
+        route_samples.samples.push_back((time_ms, responses));
         if is_failing(&responses) {
-            of_route.failing_since_ms.get_or_insert(time_ms);
+            route_samples.failing_since_ms.get_or_insert(time_ms);
         }
     }
 
@@ -73,18 +73,18 @@ impl RecentResponses {
 
 /// Tracks the growth of one of this node's disks.
 #[derive(Debug, Default)]
-pub struct DiskWatch {
-    /// The growth rate in bytes per millisecond, for each of [`DiskWatch::PERIODS_MS`].
+pub struct DiskForecaster {
+    /// The growth rate in bytes per millisecond, for each of [`DiskForecaster::PERIODS_MS`].
     rates: [Option<f64>; 2],
     endangered_since_ms: Option<u64>,
 }
 
-impl DiskWatch {
+impl DiskForecaster {
     /// The periods over which the growth rate is measured. The forecast for a period looks four to six times as far
     /// ahead as the period is long.
     pub const PERIODS_MS: [u64; 2] = [60 * MINUTE_MS, 6 * 60 * MINUTE_MS];
     const HORIZONS_MS: [u64; 2] = [6 * 60 * MINUTE_MS, 24 * 60 * MINUTE_MS];
-    /// The number of data points that [`DiskWatch::update_rates`] needs for each period.
+    /// The number of data points that [`DiskForecaster::update_rates`] needs for each period.
     pub const POINTS: u32 = 12;
 
     /// Calculates the growth rates from the used bytes in each period. Unknown values are NaN.
@@ -97,12 +97,12 @@ impl DiskWatch {
     /// Returns the disk's current state and forecast.
     pub fn report(&mut self, directory: String, free_bytes: u64, size_bytes: u64, now_ms: u64) -> Disk {
         let full_in_ms = |(rate, horizon_ms): (&Option<f64>, u64)| {
-            Some((free_bytes as f64 / (*rate)?) as u64).filter(|left_ms| *left_ms < horizon_ms)
+            Some((free_bytes as f64 / (*rate)?) as u64).filter(|remaining_ms| *remaining_ms < horizon_ms)
         };
         let full_in_ms = self.rates.iter().zip(Self::HORIZONS_MS).filter_map(full_in_ms).min();
         let disk = Disk { folder: directory, free_bytes, size_bytes, full_in_ms, endangered_since_ms: None };
-        let is_endangered = full_in_ms.is_some() || is_nearly_full(&disk);
-        self.endangered_since_ms = is_endangered.then_some(self.endangered_since_ms.unwrap_or(now_ms));
+        let is_at_risk = full_in_ms.is_some() || is_nearly_full(&disk);
+        self.endangered_since_ms = is_at_risk.then_some(self.endangered_since_ms.unwrap_or(now_ms));
         Disk { endangered_since_ms: self.endangered_since_ms, ..disk }
     }
 }
@@ -111,7 +111,8 @@ impl DiskWatch {
 /// do not count as a trend.
 fn steady_growth(used: &[f32]) -> Option<f64> {
     let lowest = |quarter: &[f32]| f64::from(quarter.iter().copied().fold(f32::NAN, f32::min));
-    let quarters: [f64; 4] = Vec::from_iter(used.chunks(DiskWatch::POINTS as usize / 4).map(lowest)).try_into().ok()?;
+    let quarters: [f64; 4] =
+        Vec::from_iter(used.chunks(DiskForecaster::POINTS as usize / 4).map(lowest)).try_into().ok()?;
     let [first, second, third, fourth] = quarters;
     let steps = [second - first, third - second, fourth - third];
     steps.iter().all(|step| *step > 0.0).then(|| steps.into_iter().fold(f64::MAX, f64::min))

@@ -10,7 +10,7 @@ use jaco_types::{
     VolumeCopy, size_text,
 };
 
-use crate::Facts;
+use crate::DetectionInputs;
 use crate::node_health::is_nearly_full;
 use crate::problem::{Kind, Problem};
 
@@ -31,7 +31,7 @@ pub(crate) fn no_quorum(hostname: &Hostname, since_ms: u64) -> Problem {
     }
 }
 
-fn with_status(view: &View) -> impl Iterator<Item = (&Node, &NodeStatus)> {
+fn nodes_with_status(view: &View) -> impl Iterator<Item = (&Node, &NodeStatus)> {
     view.list::<Node>().filter_map(|node| Some((node, view.get::<NodeStatus>(&node.id.to_string())?)))
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
             ..Problem::new(Kind::NodeDown, host, &what, &advice)
         }
     };
-    with_status(view).filter(|(_, status)| status.is_unresponsive()).map(problem).collect()
+    nodes_with_status(view).filter(|(_, status)| status.is_unresponsive()).map(problem).collect()
 }
 
 /// Returns the problems for flapping nodes. No single outage may last long enough to fire an alert, so this problem
@@ -85,15 +85,16 @@ pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
 /// Whether an operator has drained the node, so that it is expected to go down. False if the node still has a replica
 /// that would count as missing, such as a stateful one.
 fn is_drained(view: &View, node: &Node) -> bool {
-    let is_missed = |replica: &ReplicaDesired| replica.index.number().is_some() && !replica.is_run();
-    view.get::<NodeOperation>(&node.id.to_string()).is_some() && !view.on_node::<ReplicaDesired>(node.id).any(is_missed)
+    let would_be_missing = |replica: &ReplicaDesired| replica.index.number().is_some() && !replica.is_run();
+    view.get::<NodeOperation>(&node.id.to_string()).is_some()
+        && !view.on_node::<ReplicaDesired>(node.id).any(would_be_missing)
 }
 
 /// Returns the problems of responsive nodes.
-pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
+pub(crate) fn impaired(view: &View, inputs: &DetectionInputs) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (node, status) in with_status(view).filter(|(_, status)| !status.is_unresponsive()) {
-        let vitals = facts.vitals.get(&node.id);
+    for (node, status) in nodes_with_status(view).filter(|(_, status)| !status.is_unresponsive()) {
+        let vitals = inputs.vitals.get(&node.id);
         let found = [
             details(view, node, status, vitals),
             disks(node, status, vitals),
@@ -110,8 +111,8 @@ pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
 fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<String> {
     let is_ignored = |kind: &&str| vitals.ignored_limits.iter().any(|ignored| ignored == kind);
     vitals.ignored_limits.first()?;
-    let of_replica = |replica: &ReplicaDesired| view.active_spec(&replica.deployment)?.services.get(&replica.service);
-    let services = view.on_node::<ReplicaDesired>(node.id).filter_map(of_replica);
+    let service_of = |replica: &ReplicaDesired| view.active_spec(&replica.deployment)?.services.get(&replica.service);
+    let services = view.on_node::<ReplicaDesired>(node.id).filter_map(service_of);
     let mut kinds =
         BTreeSet::from_iter(services.flat_map(|service| service.container.resources.limits()).filter(is_ignored));
     let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
@@ -152,9 +153,8 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
 
 fn disks(node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Option<Problem> {
     let host = node.hostname.as_str();
-    let endangered =
-        vitals.into_iter().flat_map(|vitals| &vitals.disks).filter(|disk| disk.endangered_since_ms.is_some());
-    let worst = endangered.min_by_key(|disk| (!is_nearly_full(disk), disk.full_in_ms));
+    let at_risk = vitals.into_iter().flat_map(|vitals| &vitals.disks).filter(|disk| disk.endangered_since_ms.is_some());
+    let worst = at_risk.min_by_key(|disk| (!is_nearly_full(disk), disk.full_in_ms));
     let (what, is_critical) = match worst {
         _ if status.details.contains_key(DISK_FULL_DETAIL) => {
             (format!("the data directory's disk on {host} is full, so the node cannot store changes"), true)

@@ -96,8 +96,8 @@ pub struct Problem {
 }
 
 fn one_line(text: &str) -> String {
-    let is_bidi_control = |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control() || is_bidi_control(letter));
+    let is_bidi_control = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control() || is_bidi_control(c));
     let line = Vec::from_iter(words.filter(|word| !word.is_empty())).join(" ");
     match line.char_indices().nth(MAX_TEXT_CHARACTERS) {
         Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()),
@@ -107,7 +107,7 @@ fn one_line(text: &str) -> String {
 
 impl Problem {
     /// Whether the problem concerns a preview. A broken preview affects no users, and should not page an operator.
-    pub fn is_of_preview(&self, view: &jaco_state::View) -> bool {
+    pub fn affects_preview(&self, view: &jaco_state::View) -> bool {
         self.deployment.as_ref().is_some_and(|name| view.preview(name).is_some())
     }
 
@@ -155,6 +155,6 @@ impl From<Problem> for v1::Problem {
 }
 
 /// Returns the root cause of the first of these problems that is unexpected.
-pub(crate) fn cause_among<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<String> {
+pub(crate) fn first_root_cause<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<String> {
     problems.into_iter().find(|problem| !problem.is_expected).map(Problem::root)
 }

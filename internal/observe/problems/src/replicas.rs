@@ -6,7 +6,7 @@ use jaco_types::{
     ReplicaState, Rollout, RolloutState, ServiceName, ServiceSpec, StateChange, service_key, size_text,
 };
 
-use crate::problem::{Kind, Problem, cause_among};
+use crate::problem::{Kind, Problem, first_root_cause};
 
 const MINUTE_MS: u64 = 60_000;
 /// How long a replica without a failure may take to pull its image, wait for dependencies and become healthy.
@@ -28,11 +28,12 @@ struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    fn works(&self) -> bool {
-        let serves = |seen: &ReplicaObserved| seen.state == ReplicaState::Running || seen.outgoing.is_some();
-        self.observed.is_some_and(|seen| {
-            seen.state == ReplicaState::Completed
-                || (serves(seen) && !self.is_node_unresponsive && !self.is_node_failing)
+    fn is_working(&self) -> bool {
+        let serves =
+            |observed: &ReplicaObserved| observed.state == ReplicaState::Running || observed.outgoing.is_some();
+        self.observed.is_some_and(|observed| {
+            observed.state == ReplicaState::Completed
+                || (serves(observed) && !self.is_node_unresponsive && !self.is_node_failing)
         })
     }
 
@@ -44,34 +45,35 @@ impl Replica<'_> {
         if self.is_node_failing {
             return Some(format!("{} cannot serve traffic", self.desired.hostname));
         }
-        let seen = self.observed.filter(|seen| seen.generation == self.desired.generation)?;
-        let code = seen.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
-        let is_bad = matches!(seen.state, ReplicaState::Failed | ReplicaState::Degraded);
+        let observed = self.observed.filter(|observed| observed.generation == self.desired.generation)?;
+        let code = observed.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
+        let is_failure = matches!(observed.state, ReplicaState::Failed | ReplicaState::Degraded);
         // Use the code, because the message may contain the time of the next attempt.
-        code.map(in_words).or_else(|| is_bad.then(|| seen.state.to_string()))
+        code.map(code_text).or_else(|| is_failure.then(|| observed.state.to_string()))
     }
 
     /// Returns when the replica stopped running, or when it was first reported.
-    fn idle_since_ms(&self) -> Option<u64> {
+    fn down_since_ms(&self) -> Option<u64> {
         let changes = self.observed?.history.iter().rev();
         changes.take_while(|change| change.state != ReplicaState::Running).last().map(|change| change.at_ms)
     }
 
     /// Returns the time of the oldest known failure, if the replica is in a crash loop.
     fn crash_loop_since_ms(&self, now_ms: u64) -> Option<u64> {
-        let seen =
-            self.observed.filter(|seen| !self.is_node_unresponsive && seen.generation == self.desired.generation)?;
+        let observed = self
+            .observed
+            .filter(|observed| !self.is_node_unresponsive && observed.generation == self.desired.generation)?;
         // A failed health check shows as `Degraded`, and one failure may pass through several states.
-        let is_bad = |change: &StateChange| matches!(change.state, ReplicaState::Failed | ReplicaState::Degraded);
-        let periods = seen.history.chunk_by(|one, next| is_bad(one) == is_bad(next));
+        let is_failure = |change: &StateChange| matches!(change.state, ReplicaState::Failed | ReplicaState::Degraded);
+        let periods = observed.history.chunk_by(|previous, next| is_failure(previous) == is_failure(next));
         let failures =
-            periods.filter_map(<[StateChange]>::first).filter(|change| is_bad(change)).map(|change| change.at_ms);
+            periods.filter_map(<[StateChange]>::first).filter(|change| is_failure(change)).map(|change| change.at_ms);
         // The history also contains failures of earlier containers, and periods in which the replica was merely not
         // ready.
         let recent = failures.clone().filter(|at_ms| now_ms.abs_diff(*at_ms) < CRASH_LOOP_WINDOW_MS).count();
-        let fails_often =
-            recent.min(seen.restart_count as usize) >= CRASH_LOOP_FAILURES && seen.state != ReplicaState::Completed;
-        let is_exhausted = seen.code == Some(ErrorCode::RestartExhausted) && !seen.has_ended();
+        let fails_often = recent.min(observed.restart_count as usize) >= CRASH_LOOP_FAILURES
+            && observed.state != ReplicaState::Completed;
+        let is_exhausted = observed.code == Some(ErrorCode::RestartExhausted) && !observed.has_ended();
         (fails_often || is_exhausted).then(|| failures.min().unwrap_or(now_ms))
     }
 }
@@ -86,7 +88,7 @@ pub(crate) struct Service<'a> {
     subject: String,
     memory_limit: Option<u64>,
     /// The desired replica count, including unscheduled replicas.
-    wanted: usize,
+    desired_count: usize,
     replicas: Vec<Replica<'a>>,
 }
 
@@ -101,19 +103,19 @@ impl<'a> Service<'a> {
         let status = |desired: &ReplicaDesired| view.get::<NodeStatus>(&desired.node.to_string());
         let replica = |desired: &'a ReplicaDesired| Replica {
             desired,
-            observed: view.get::<ReplicaObserved>(desired.id.as_str()).filter(|seen| seen.node == desired.node),
+            observed: view.get::<ReplicaObserved>(desired.id.as_str()).filter(|observed| observed.node == desired.node),
             is_node_unresponsive: status(desired).is_some_and(NodeStatus::is_unresponsive),
             is_node_failing: status(desired)
                 .is_some_and(|status| !status.conditions().can_run || status.is_being_evicted()),
         };
         let mut replicas = Vec::from_iter(desired.iter().copied().map(replica));
-        let wanted = if spec.placement == Placement::Global {
+        let desired_count = if spec.placement == Placement::Global {
             // A global service needs replicas only on responsive nodes.
             replicas.retain(|replica| !replica.is_node_unresponsive);
             let details = &deployment.status_details;
-            let is_named = details.get("service").is_some_and(|service| service == name.as_str());
+            let is_this_service = details.get("service").is_some_and(|service| service == name.as_str());
             let unplaced = match details.get("missing") {
-                Some(count) if is_named => count.parse().unwrap_or(1).max(1),
+                Some(count) if is_this_service => count.parse().unwrap_or(1).max(1),
                 Some(_) | None => 0,
             };
             replicas.len() + unplaced
@@ -129,41 +131,42 @@ impl<'a> Service<'a> {
             name,
             subject,
             memory_limit: spec.container.resources.memory,
-            wanted,
+            desired_count,
             replicas,
         }
     }
 
-    pub(crate) fn problems(&self, of_nodes: &[Problem]) -> Vec<Problem> {
-        let killed = self.memory_kills();
-        let short = self.crash_loop().or_else(|| self.missing(of_nodes));
-        let short = short.map(|problem| self.explained(problem, killed.as_ref()));
-        killed.into_iter().chain(short).collect()
+    pub(crate) fn problems(&self, node_problems: &[Problem]) -> Vec<Problem> {
+        let oom_problem = self.oom_kills();
+        let availability_problem = self.crash_loop().or_else(|| self.missing(node_problems));
+        let availability_problem =
+            availability_problem.map(|problem| self.with_root_cause(problem, oom_problem.as_ref()));
+        oom_problem.into_iter().chain(availability_problem).collect()
     }
 
     /// Whether the service has no failure of its own, and so may be blocked by another service, a job or its data.
-    pub(crate) fn only_waits_for_others(&self) -> bool {
+    pub(crate) fn has_no_own_failure(&self) -> bool {
         let has_own_failure = |replica: &Replica<'_>| {
-            replica.failure().is_some_and(|failure| failure != in_words(ErrorCode::DataMissing))
+            replica.failure().is_some_and(|failure| failure != code_text(ErrorCode::DataMissing))
                 || replica.crash_loop_since_ms(self.now_ms).is_some()
         };
         !self.replicas.iter().any(has_own_failure)
             && self.placement_error().is_none_or(|code| code == ErrorCode::DataMissing)
     }
 
-    fn working(&self) -> usize {
+    fn working_count(&self) -> usize {
         let has_old_copy = |replica: &Replica<'_>| {
             let old_copy = replica.desired.id.old_copy().ok();
             old_copy.is_some_and(|id| self.view.version::<ReplicaDesired>(id.as_str()).is_some())
         };
-        self.replicas.iter().filter(|replica| replica.works() || has_old_copy(replica)).count()
+        self.replicas.iter().filter(|replica| replica.is_working() || has_old_copy(replica)).count()
     }
 
     /// Returns why the scheduler cannot place one of the service's replicas.
     fn placement_error(&self) -> Option<ErrorCode> {
         let details = &self.deployment.status_details;
-        let is_named = details.get("service").is_some_and(|service| service == self.name.as_str());
-        if !is_named || self.replicas.len() >= self.wanted {
+        let is_this_service = details.get("service").is_some_and(|service| service == self.name.as_str());
+        if !is_this_service || self.replicas.len() >= self.desired_count {
             return None;
         }
         ErrorCode::parse(details.get("reason")?)
@@ -171,7 +174,7 @@ impl<'a> Service<'a> {
 
     /// Links a problem to its root cause. During a rollout, the problem is marked as expected, because the rollout
     /// handles failures of its new containers itself, by aborting or pausing.
-    fn explained(&self, mut problem: Problem, killed: Option<&Problem>) -> Problem {
+    fn with_root_cause(&self, mut problem: Problem, oom_problem: Option<&Problem>) -> Problem {
         let rollout = self.view.get::<Rollout>(&self.subject).filter(|rollout| rollout.worked_before);
         if rollout.is_some_and(|rollout| rollout.state == RolloutState::Paused && rollout.has_failure()) {
             problem.cause =
@@ -181,11 +184,11 @@ impl<'a> Service<'a> {
             rollout.state == RolloutState::InProgress && self.now_ms.abs_diff(rollout.started_at_ms) < STARTUP_PERIOD_MS
         });
         problem.is_expected |= is_being_verified && problem.cause.is_none();
-        problem.cause = problem.cause.or_else(|| cause_among(killed));
+        problem.cause = problem.cause.or_else(|| first_root_cause(oom_problem));
         problem
     }
 
-    fn memory_kills(&self) -> Option<Problem> {
+    fn oom_kills(&self) -> Option<Problem> {
         let recent = self.replicas.iter().filter_map(|replica| {
             let kills = replica.observed?.mishaps.memory_kills_ms.iter().copied();
             Some((kills.filter(|at_ms| self.now_ms.abs_diff(*at_ms) < OOM_KILL_WINDOW_MS).min()?, replica.desired))
@@ -215,59 +218,62 @@ impl<'a> Service<'a> {
         let count = loops.clone().count();
         let subject = &self.subject;
         let (since_ms, first) = loops.min_by_key(|(since_ms, _)| *since_ms)?;
-        let last_failure = first.observed.and_then(|seen| seen.mishaps.last_ending);
-        let how = match last_failure.map(|last_failure| last_failure.exit_code) {
+        let last_failure = first.observed.and_then(|observed| observed.mishaps.last_ending);
+        let failure_detail = match last_failure.map(|last_failure| last_failure.exit_code) {
             Some(Some(code)) => format!(", with exit code {code}"),
             Some(None) => ", failing its health check".to_owned(),
             None => String::new(),
         };
-        let what = format!("{subject} is in a crash loop{how} ({count} of {})", replicas_text(self.wanted));
+        let what =
+            format!("{subject} is in a crash loop{failure_detail} ({count} of {})", replicas_text(self.desired_count));
         Some(Problem {
-            is_critical: count >= self.wanted,
+            is_critical: count >= self.desired_count,
             since_ms: Some(since_ms),
             ..Problem::new(Kind::ReplicasLoop, subject, &what, &format!("check `jaco logs {subject} --tail 50`"))
         })
     }
 
-    fn missing(&self, of_nodes: &[Problem]) -> Option<Problem> {
-        let working = self.working();
+    fn missing(&self, node_problems: &[Problem]) -> Option<Problem> {
+        let working_count = self.working_count();
         let subject = &self.subject;
-        if working >= self.wanted {
+        if working_count >= self.desired_count {
             return None;
         }
-        let idle = Vec::from_iter(self.replicas.iter().filter(|replica| !replica.works()));
-        let is_unplaced = self.replicas.len() < self.wanted;
-        let failure = idle.iter().find_map(|replica| replica.failure()).or(self.placement_error().map(in_words));
+        let not_working = Vec::from_iter(self.replicas.iter().filter(|replica| !replica.is_working()));
+        let is_unplaced = self.replicas.len() < self.desired_count;
+        let failure =
+            not_working.iter().find_map(|replica| replica.failure()).or(self.placement_error().map(code_text));
         let is_on_affected_node = |problem: &&Problem| {
-            let has_replica = idle.iter().any(|replica| replica.desired.hostname.as_str() == problem.subject);
+            let has_replica = not_working.iter().any(|replica| replica.desired.hostname.as_str() == problem.subject);
             problem.is_critical && (has_replica || (is_unplaced && problem.kind == Kind::NodeDown))
         };
-        let of_cause = of_nodes.iter().filter(is_on_affected_node).find(|problem| !problem.is_expected);
+        let node_cause = node_problems.iter().filter(is_on_affected_node).find(|problem| !problem.is_expected);
 
-        let known_since_ms = idle.iter().filter_map(|replica| replica.idle_since_ms()).min();
+        let known_since_ms = not_working.iter().filter_map(|replica| replica.down_since_ms()).min();
         let is_unreported = !is_unplaced && known_since_ms.is_none();
         let is_starting =
             is_unreported || self.now_ms.abs_diff(known_since_ms.unwrap_or(self.applied_at_ms)) < STARTUP_PERIOD_MS;
         // The scheduler is deliberately delaying the replica, such as for a migration or an earlier container.
-        let is_held =
-            idle.is_empty() && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
-        let is_node_restarting = of_cause.is_none() && idle.iter().any(|replica| replica.is_node_unresponsive);
+        let is_delayed = not_working.is_empty()
+            && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
+        let is_node_restarting = node_cause.is_none() && not_working.iter().any(|replica| replica.is_node_unresponsive);
         // A drain leaves a service one replica short if the service is tied to the drained node, or needs one node per
         // replica.
-        let is_short_by_drain =
-            idle.is_empty() && working > 0 && self.view.count::<NodeOperation>() >= self.wanted - working;
+        let is_short_by_drain = not_working.is_empty()
+            && working_count > 0
+            && self.view.count::<NodeOperation>() >= self.desired_count - working_count;
 
-        let why = failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default();
-        let what = format!("{subject} has {working} of {}{why}", replicas_text(self.wanted));
+        let reason_suffix = failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default();
+        let what = format!("{subject} has {working_count} of {}{reason_suffix}", replicas_text(self.desired_count));
         let never_ran = !self.deployment.outcomes.ran.contains(&self.deployment.active_revision);
-        let command = if idle.is_empty() { "explain" } else { "status" };
+        let command = if not_working.is_empty() { "explain" } else { "status" };
         Some(Problem {
-            is_critical: working == 0,
+            is_critical: working_count == 0,
             since_ms: known_since_ms
-                .or(of_cause.and_then(|cause| cause.since_ms))
+                .or(node_cause.and_then(|cause| cause.since_ms))
                 .or(never_ran.then_some(self.applied_at_ms)),
-            cause: of_cause.map(Problem::root),
-            is_expected: (failure.is_none() && (is_starting || is_held)) || is_node_restarting || is_short_by_drain,
+            cause: node_cause.map(Problem::root),
+            is_expected: (failure.is_none() && (is_starting || is_delayed)) || is_node_restarting || is_short_by_drain,
             ..Problem::new(
                 Kind::ReplicasMissing,
                 subject,
@@ -278,7 +284,7 @@ impl<'a> Service<'a> {
     }
 }
 
-fn in_words(code: ErrorCode) -> String {
+fn code_text(code: ErrorCode) -> String {
     code.as_str().replace('_', " ")
 }
 

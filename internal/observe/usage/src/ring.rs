@@ -64,8 +64,8 @@ impl Row {
     pub(crate) fn add(&mut self, other: &Row) {
         self.samples = self.samples.saturating_add(other.samples);
         self.values.resize(self.values.len().max(other.values.len()), Value::default());
-        for (own, other) in self.values.iter_mut().zip(&other.values) {
-            *own = Value { sum: own.sum + other.sum, peak: own.peak.max(other.peak) };
+        for (total, other) in self.values.iter_mut().zip(&other.values) {
+            *total = Value { sum: total.sum + other.sum, peak: total.peak.max(other.peak) };
         }
     }
 

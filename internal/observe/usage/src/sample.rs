@@ -41,16 +41,16 @@ impl RequestCounters {
     ///
     /// The counters reset to zero when the route is recreated. If any counter has decreased, the whole later reading
     /// therefore counts.
-    pub fn since(self, before: RequestCounters) -> RequestCounters {
+    pub fn since(self, previous: RequestCounters) -> RequestCounters {
         let was_reset =
-            self.requests < before.requests || self.errors < before.errors || self.duration < before.duration;
+            self.requests < previous.requests || self.errors < previous.errors || self.duration < previous.duration;
         if was_reset {
             return self;
         }
         RequestCounters {
-            requests: self.requests - before.requests,
-            errors: self.errors - before.errors,
-            duration: self.duration - before.duration,
+            requests: self.requests - previous.requests,
+            errors: self.errors - previous.errors,
+            duration: self.duration - previous.duration,
         }
     }
 }
@@ -69,8 +69,8 @@ fn row<const N: usize>(measured: [f64; N]) -> Row {
 impl Sample {
     /// Creates a sample. `disks` holds the used bytes of the data directory's disk, and of Docker's disk if that is a
     /// different one.
-    pub fn new(time_ms: u64, machine: ResourceUsage, disks: (u64, Option<u64>)) -> Sample {
-        let ResourceUsage { cpus, memory_bytes, received_per_second, sent_per_second, .. } = machine;
+    pub fn new(time_ms: u64, host: ResourceUsage, disks: (u64, Option<u64>)) -> Sample {
+        let ResourceUsage { cpus, memory_bytes, received_per_second, sent_per_second, .. } = host;
         let [memory, received, sent, disk, engine_disk] =
             [memory_bytes, received_per_second, sent_per_second, disks.0, disks.1.unwrap_or(0)]
                 .map(|bytes| bytes as f64);
@@ -132,12 +132,12 @@ mod tests {
 
     #[test]
     fn route_requests_are_counted_from_zero_after_a_counter_reset() {
-        let before = counters(10, 5, 100);
-        assert_eq!(counters(16, 7, 130).since(before), counters(6, 2, 30));
-        assert_eq!(before.since(before), RequestCounters::default());
+        let previous = counters(10, 5, 100);
+        assert_eq!(counters(16, 7, 130).since(previous), counters(6, 2, 30));
+        assert_eq!(previous.since(previous), RequestCounters::default());
         for after_reset in [counters(9, 7, 130), counters(16, 4, 130), counters(16, 7, 99), RequestCounters::default()]
         {
-            assert_eq!(after_reset.since(before), after_reset);
+            assert_eq!(after_reset.since(previous), after_reset);
         }
     }
 }

@@ -59,8 +59,8 @@ impl VolumeSchedule {
     }
 
     /// Returns the cooldown after a measurement that took this long. Not even a new volume is measured during it.
-    pub fn cooldown_after(took: Duration) -> Duration {
-        took.saturating_mul(COOLDOWN_FACTOR).min(MAX_COOLDOWN)
+    pub fn cooldown_after(duration: Duration) -> Duration {
+        duration.saturating_mul(COOLDOWN_FACTOR).min(MAX_COOLDOWN)
     }
 }
 

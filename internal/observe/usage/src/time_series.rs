@@ -38,12 +38,12 @@ pub(crate) fn read(
         }
         Ok(points)
     };
-    let node_total = points_of(&Subject::NODE)?;
+    let node_samples = points_of(&Subject::NODE)?;
     let mut all_series = Vec::new();
     for subject in &subjects {
         let points = points_of(subject)?;
         if points.iter().any(|point| point.samples > 0) {
-            all_series.extend(subject_series(subject, &points, &node_total));
+            all_series.extend(subject_series(subject, &points, &node_samples));
         }
     }
     all_series.retain(|series| series.quantity != ENGINE_DISK || series.peaks.iter().any(|peak| *peak > 0.0));
@@ -62,19 +62,19 @@ fn is_selected(request: &v1::NodeHistoryRequest, subject: &Subject) -> bool {
 fn subject_series<'a>(
     subject: &'a Subject,
     points: &'a [Row],
-    node_total: &'a [Row],
+    node_samples: &'a [Row],
 ) -> impl Iterator<Item = v1::Curve> {
     subject.kind.quantities().iter().enumerate().map(move |(index, quantity)| {
-        let point = |(own, node): (&Row, &Row)| {
-            let value = own.values.get(index).copied().unwrap_or_default();
-            match sample_divisor(subject.kind, own.samples, node.samples) {
+        let point = |(subject_samples, node): (&Row, &Row)| {
+            let value = subject_samples.values.get(index).copied().unwrap_or_default();
+            match sample_divisor(subject.kind, subject_samples.samples, node.samples) {
                 0 => (f32::NAN, f32::NAN),
                 // A sample holds zero while Docker's disk is unknown or is the same as the data disk.
                 _ if *quantity == ENGINE_DISK && value.peak <= 0.0 => (f32::NAN, f32::NAN),
                 samples => (value.sum / samples as f32, value.peak),
             }
         };
-        let (means, peaks) = points.iter().zip(node_total).map(point).unzip();
+        let (means, peaks) = points.iter().zip(node_samples).map(point).unzip();
         v1::Curve {
             kind: subject.kind.as_str().to_owned(),
             name: subject.name.clone(),
@@ -88,11 +88,11 @@ fn subject_series<'a>(
 }
 
 /// Returns the number of samples that a sum is divided by to get the mean.
-fn sample_divisor(kind: Kind, own: u32, node_total: u32) -> u32 {
+fn sample_divisor(kind: Kind, subject_samples: u32, node_samples: u32) -> u32 {
     match kind {
-        Kind::Node | Kind::Volume => own,
-        Kind::Service if own == 0 => 0,
+        Kind::Node | Kind::Volume => subject_samples,
+        Kind::Service if subject_samples == 0 => 0,
         // A rescheduled replica ran on each of two nodes for part of the time, and must not count twice in their sum.
-        Kind::Service | Kind::Route => own.max(node_total),
+        Kind::Service | Kind::Route => subject_samples.max(node_samples),
     }
 }

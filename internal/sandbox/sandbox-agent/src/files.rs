@@ -50,19 +50,20 @@ impl Files {
     }
 
     pub(crate) fn entry(&self, path: &Path) -> Result<Entry, Failure> {
-        let own = fs::symlink_metadata(path).map_err(at(path))?;
-        let target = own.is_symlink().then(|| fs::canonicalize(path).or_else(|_| fs::read_link(path)).ok()).flatten();
-        let found = fs::metadata(path).unwrap_or(own);
+        let link_metadata = fs::symlink_metadata(path).map_err(at(path))?;
+        let target =
+            link_metadata.is_symlink().then(|| fs::canonicalize(path).or_else(|_| fs::read_link(path)).ok()).flatten();
+        let stat = fs::metadata(path).unwrap_or(link_metadata);
         let names = system::attribute_names(path).unwrap_or_default();
         let attribute =
             |name: &String| Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), system::attribute(path, name).ok()?));
-        let modified = found.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let modified = stat.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
         Ok(Entry {
             path: path.display().to_string(),
-            size: found.len(),
-            mode: found.mode(),
-            owner: lookup_name("/etc/passwd", found.uid()),
-            group: lookup_name("/etc/group", found.gid()),
+            size: stat.len(),
+            mode: stat.mode(),
+            owner: lookup_name("/etc/passwd", stat.uid()),
+            group: lookup_name("/etc/group", stat.gid()),
             modified_ms: modified.map_or(0, |since| since.as_millis() as u64),
             target: target.map(|target| target.display().to_string()),
             metadata: names.iter().filter_map(attribute).collect(),
@@ -140,7 +141,7 @@ impl Files {
 
 /// Opens only regular files: a pipe would block, and a device might never reach EOF.
 pub(crate) fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
-    if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+    if fs::metadata(path).is_ok_and(|stat| !stat.is_file()) {
         return Err(Failure::Invalid(format!("{} is not a regular file", path.display())));
     }
     options.custom_flags(system::O_NONBLOCK).open(path).map_err(at(path))
@@ -154,15 +155,15 @@ pub(crate) fn create_parents(path: &Path) -> Result<(), Failure> {
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {
-    let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
-    if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.map_err(at(path))
+    let Ok(stat) = fs::symlink_metadata(path) else { return Ok(()) };
+    if stat.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.map_err(at(path))
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let found = fs::symlink_metadata(from)?;
-    if found.is_symlink() {
+    let stat = fs::symlink_metadata(from)?;
+    if stat.is_symlink() {
         std::os::unix::fs::symlink(fs::read_link(from)?, to)
-    } else if found.is_dir() {
+    } else if stat.is_dir() {
         fs::create_dir(to).and_then(|()| copy_contents(from, to))
     } else {
         fs::copy(from, to).map(drop)

@@ -24,18 +24,19 @@ pub(crate) fn start(processes: &Processes, command: &[String]) -> io::Result<()>
     let (mut reader, output) = io::pipe()?;
     let start = Start { command: command.to_vec(), tag: Some("main".to_owned()), ..Start::default() };
     let streams = [Stdio::null(), output.try_clone()?.into(), output.into()];
-    let (process, _ended) =
+    let (process, _exited) =
         processes.spawn(start, streams, None).map_err(|failure| io::Error::other(failure.text().to_owned()))?;
     let copy = move || {
-        let (began, mut paid_until, mut chunk) = (Instant::now(), Duration::ZERO, [0; 4096]);
+        let (started_at, mut budget_used_until, mut chunk) = (Instant::now(), Duration::ZERO, [0; 4096]);
         while let Ok(count @ 1..) = reader.read(&mut chunk) {
             let bytes = chunk.get(..count).unwrap_or_default();
             let mut log = io::stdout();
             drop(log.write_all(bytes).and_then(|()| log.flush()));
             process.publish(crate::messages::Stream::Stdout, bytes);
             let cost = count + LINE_COST_BYTES * bytes.iter().filter(|byte| **byte == b'\n').count();
-            paid_until = paid_until.max(began.elapsed()) + Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
-            thread::park_timeout(paid_until.saturating_sub(began.elapsed() + BURST_WINDOW));
+            budget_used_until =
+                budget_used_until.max(started_at.elapsed()) + Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
+            thread::park_timeout(budget_used_until.saturating_sub(started_at.elapsed() + BURST_WINDOW));
         }
         process.finish();
     };

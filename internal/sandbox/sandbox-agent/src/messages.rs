@@ -105,9 +105,9 @@ wire_struct! {
         /// Whether standard input is open. Applies only without a terminal.
         has_input: bool,
         /// The timeout after which the process is killed. Its children keep running, as on E2B.
-        time_limit_ms: Option<u64>,
+        timeout_ms: Option<u64>,
         /// Whether the process group gets SIGHUP if the connection closes before the process exits.
-        hangs_up: bool,
+        sends_sighup: bool,
     }
 }
 
@@ -200,7 +200,7 @@ wire_struct! {
         /// Whether each change includes its [`Entry`].
         has_entries: bool,
         /// Whether the watch is removed when the connection closes.
-        is_tied: bool,
+        is_attached: bool,
     }
 }
 

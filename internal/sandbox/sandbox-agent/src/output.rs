@@ -41,10 +41,10 @@ pub(crate) fn run(processes: &Processes, start: Start, client: &Arc<TcpStream>) 
 /// Returns the command's standard streams, and the agent's ends of its input and output.
 fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Outputs)> {
     if let Some(size) = start.terminal {
-        let (own, other) = system::open_terminal(size)?;
-        let own = Arc::new(own);
-        let streams = [other.try_clone()?.into(), other.try_clone()?.into(), other.into()];
-        return Ok((streams, Some(Arc::clone(&own)), Outputs([Some((Stream::Terminal, own)), None])));
+        let (master, slave) = system::open_terminal(size)?;
+        let master = Arc::new(master);
+        let streams = [slave.try_clone()?.into(), slave.try_clone()?.into(), slave.into()];
+        return Ok((streams, Some(Arc::clone(&master)), Outputs([Some((Stream::Terminal, master)), None])));
     }
     let file = |descriptor: OwnedFd| Arc::new(File::from(descriptor));
     let ((stdin, input), (output, stdout), (errors, stderr)) = (io::pipe()?, io::pipe()?, io::pipe()?);
@@ -56,14 +56,14 @@ fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Out
 impl Outputs {
     /// Forwards output until the process exits.
     fn follow(&mut self, processes: &Processes, process: &Process, exited: &PipeReader, client: &TcpStream) {
-        let process_timeout = process.start.time_limit_ms.map(Duration::from_millis);
+        let process_timeout = process.start.timeout_ms.map(Duration::from_millis);
         let mut deadline = process_timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        let mut client = process.start.hangs_up.then(|| client.as_fd());
+        let mut client = process.start.sends_sighup.then(|| client.as_fd());
         loop {
             let [first, second] = self.descriptors();
-            let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let [first, second, has_exited, has_disconnected] =
-                system::readable([first, second, Some(exited.as_fd()), client], left);
+                system::readable([first, second, Some(exited.as_fd()), client], remaining);
             self.read([first, second], process);
             if has_exited {
                 return;

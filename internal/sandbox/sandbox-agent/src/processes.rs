@@ -35,7 +35,7 @@ struct Table {
     /// The running processes, each with a pipe that closes when the process exits.
     running: BTreeMap<u32, (Arc<Process>, PipeWriter)>,
     owner_env: Variables,
-    starts: u64,
+    spawn_count: u64,
 }
 
 pub(crate) struct Process {
@@ -55,16 +55,16 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Processes {
     pub(crate) fn new(files: Files) -> io::Result<Arc<Processes>> {
         let processes = Arc::new(Processes { files, table: Mutex::default(), changed: Condvar::new() });
-        let own = Arc::clone(&processes);
-        Builder::new().spawn(move || own.reap_forever())?;
+        let reaper = Arc::clone(&processes);
+        Builder::new().spawn(move || reaper.reap_forever())?;
         Ok(processes)
     }
 
     fn reap_forever(&self) {
         loop {
-            let starts = locked(&self.table).starts;
+            let spawn_count = locked(&self.table).spawn_count;
             if system::await_child().is_err() {
-                drop(self.changed.wait_while(locked(&self.table), |table| table.starts == starts));
+                drop(self.changed.wait_while(locked(&self.table), |table| table.spawn_count == spawn_count));
             }
             let mut table = locked(&self.table);
             while let Some((pid, status)) = system::reap() {
@@ -121,7 +121,7 @@ impl Processes {
         let followers = Mutex::new(Some(Vec::new()));
         let process = Arc::new(Process { pid, start, input: Mutex::new(input), followers, exit: OnceLock::new() });
         table.running.insert(pid, (Arc::clone(&process), exit_writer));
-        table.starts += 1;
+        table.spawn_count += 1;
         self.changed.notify_all();
         Ok((process, exit_reader))
     }

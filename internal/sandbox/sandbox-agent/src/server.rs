@@ -47,8 +47,8 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
         drop(wire::write(&connection, &greeting.to_owned()));
         let agent = Arc::clone(&agent);
         let connection = Arc::new(connection);
-        let own = Arc::clone(&connection);
-        if let Err(error) = Builder::new().spawn(move || agent.serve_connection(&own)) {
+        let thread_connection = Arc::clone(&connection);
+        if let Err(error) = Builder::new().spawn(move || agent.serve_connection(&thread_connection)) {
             drop(wire::write(
                 &*connection,
                 &Reply::Failed(Failure::of("cannot start a thread for the request", &error)),
@@ -60,22 +60,22 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
 
 impl Agent {
     fn serve_connection(&self, connection: &Arc<TcpStream>) {
-        let mut tied_watches = Vec::new();
+        let mut connection_watches = Vec::new();
         while let Ok(request) = wire::read(&**connection) {
-            let is_tied = matches!(&request, Request::Watch(watch) if watch.is_tied);
+            let is_attached = matches!(&request, Request::Watch(watch) if watch.is_attached);
             let last = match self.handle(request, connection) {
                 Ok(Some(last)) => last,
                 Ok(None) => break,
                 Err(failure) => Reply::Failed(failure),
             };
-            if is_tied && let Reply::Watching(watch) = last {
-                tied_watches.push(watch);
+            if is_attached && let Reply::Watching(watch) = last {
+                connection_watches.push(watch);
             }
             if wire::write(&**connection, &last).is_err() {
                 break;
             }
         }
-        tied_watches.into_iter().for_each(|watch| drop(self.watches.stop(watch)));
+        connection_watches.into_iter().for_each(|watch| drop(self.watches.stop(watch)));
     }
 
     /// Returns the last reply, or `None` if the request has taken over the connection.

@@ -38,7 +38,7 @@ const ATTRIBUTE_BYTES: usize = 8192;
 struct PollEntry {
     descriptor: c_int,
     events: i16,
-    found: i16,
+    revents: i16,
 }
 
 unsafe extern "C" {
@@ -124,28 +124,28 @@ pub(crate) fn readable<const N: usize>(
     let entry = |descriptor: Option<BorrowedFd<'_>>| PollEntry {
         descriptor: descriptor.map_or(-1, |descriptor| descriptor.as_raw_fd()),
         events: POLLIN,
-        found: 0,
+        revents: 0,
     };
     let mut entries = descriptors.map(entry);
     let timeout_ms =
         timeout.map_or(-1, |timeout| c_int::try_from(timeout.as_micros().div_ceil(1000)).unwrap_or(c_int::MAX));
     // SAFETY: the array has N entries.
     unsafe { poll(entries.as_mut_ptr(), N as c_ulong, timeout_ms) };
-    entries.map(|entry| entry.found != 0)
+    entries.map(|entry| entry.revents != 0)
 }
 
 /// Opens a pseudoterminal, and returns its master (for the agent) and its slave (for the process).
 pub(crate) fn open_terminal(size: TerminalSize) -> io::Result<(File, File)> {
     let open = |path: &str| File::options().read(true).write(true).custom_flags(O_NOCTTY).open(path);
-    let own = open("/dev/ptmx")?;
+    let master = open("/dev/ptmx")?;
     let (unlocked, mut number): (c_int, u32) = (0, 0);
     // SAFETY: both requests take a pointer to four bytes.
     unsafe {
-        checked(ioctl(own.as_raw_fd(), TIOCSPTLCK, &unlocked))?;
-        checked(ioctl(own.as_raw_fd(), TIOCGPTN, &mut number))?;
+        checked(ioctl(master.as_raw_fd(), TIOCSPTLCK, &unlocked))?;
+        checked(ioctl(master.as_raw_fd(), TIOCGPTN, &mut number))?;
     }
-    resize_terminal(&own, size)?;
-    Ok((own, open(&format!("/dev/pts/{number}"))?))
+    resize_terminal(&master, size)?;
+    Ok((master, open(&format!("/dev/pts/{number}"))?))
 }
 
 pub(crate) fn resize_terminal(terminal: &File, size: TerminalSize) -> io::Result<()> {

@@ -22,9 +22,9 @@ static STAGING_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Result<(), Failure> {
     create_parents(path)?;
-    let not_written = |error: io::Error| Failure::of(format_args!("cannot write {}", path.display()), &error);
+    let write_error = |error: io::Error| Failure::of(format_args!("cannot write {}", path.display()), &error);
     match File::create_new(path) {
-        Ok(file) => return fill(file, path, Permissions::from_mode(0o644), metadata, daemon).map_err(not_written),
+        Ok(file) => return fill(file, path, Permissions::from_mode(0o644), metadata, daemon).map_err(write_error),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(at(path)(error)),
     }
@@ -34,9 +34,9 @@ pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Re
     let target = fs::canonicalize(path).map_err(at(path))?;
     let staging_path =
         target.with_file_name(format!("{STAGING_PREFIX}{}", STAGING_COUNTER.fetch_add(1, Ordering::Relaxed)));
-    fill(File::create_new(&staging_path).map_err(not_written)?, &staging_path, permissions, metadata, daemon)
-        .map_err(not_written)?;
-    fs::rename(&staging_path, &target).inspect_err(|_| drop(fs::remove_file(&staging_path))).map_err(not_written)
+    fill(File::create_new(&staging_path).map_err(write_error)?, &staging_path, permissions, metadata, daemon)
+        .map_err(write_error)?;
+    fs::rename(&staging_path, &target).inspect_err(|_| drop(fs::remove_file(&staging_path))).map_err(write_error)
 }
 
 /// Moves the contents of a staging directory to their destination.
@@ -48,15 +48,15 @@ pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
     for child in fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(into))? {
         let source = child.path();
         let target = into.join(child.file_name());
-        let found = child.metadata().map_err(at(&target))?;
-        if !found.is_dir() {
+        let metadata = child.metadata().map_err(at(&target))?;
+        if !metadata.is_dir() {
             fs::rename(&source, &target).map_err(at(&target))?;
         } else if target.is_dir() {
             merge(&source, &target)?;
         } else {
             make_writable(&source)?;
             fs::rename(&source, &target)
-                .and_then(|()| fs::set_permissions(&target, found.permissions()))
+                .and_then(|()| fs::set_permissions(&target, metadata.permissions()))
                 .map_err(at(&target))?;
         }
     }

@@ -78,25 +78,27 @@ impl Watches {
         let watcher =
             Watcher { root: root.clone(), settings, inotify, state: Mutex::default(), changed: Condvar::new() };
         watcher.add(&mut locked(&watcher.state), &root, false).map_err(failed)?;
-        let (watcher, (stopped, until_stopped)) = (Arc::new(watcher), io::pipe()?);
-        let own = Arc::clone(&watcher);
+        let (watcher, (stop_reader, stop_writer)) = (Arc::new(watcher), io::pipe()?);
+        let thread_watcher = Arc::clone(&watcher);
         let follow = move || {
-            while let [_, false] = system::readable([Some(own.inotify.as_fd()), Some(stopped.as_fd())], None) {
-                own.read_events(&mut locked(&own.state));
-                own.changed.notify_all();
+            while let [_, false] =
+                system::readable([Some(thread_watcher.inotify.as_fd()), Some(stop_reader.as_fd())], None)
+            {
+                thread_watcher.read_events(&mut locked(&thread_watcher.state));
+                thread_watcher.changed.notify_all();
             }
         };
         Builder::new().spawn(follow).map_err(failed)?;
         table.last_id += 1;
-        let number = table.last_id;
-        table.open.insert(number, (watcher, until_stopped));
-        Ok(number)
+        let watch_id = table.last_id;
+        table.open.insert(watch_id, (watcher, stop_writer));
+        Ok(watch_id)
     }
 
     /// Returns the changes since the last call, including all that happened before this call.
-    pub(crate) fn changes(&self, number: u32, wait: Duration) -> Result<Vec<Reply>, Failure> {
-        let watcher = locked(&self.table).open.get(&number).map(|(watcher, _)| Arc::clone(watcher));
-        let watcher = watcher.ok_or_else(|| missing(number))?;
+    pub(crate) fn changes(&self, watch_id: u32, wait: Duration) -> Result<Vec<Reply>, Failure> {
+        let watcher = locked(&self.table).open.get(&watch_id).map(|(watcher, _)| Arc::clone(watcher));
+        let watcher = watcher.ok_or_else(|| not_found(watch_id))?;
         let mut state = locked(&watcher.state);
         watcher.read_events(&mut state);
         let waited = watcher.changed.wait_timeout_while(state, wait, |state| state.changes.is_empty());
@@ -113,13 +115,13 @@ impl Watches {
         Ok(changes.into_iter().map(reply).collect())
     }
 
-    pub(crate) fn stop(&self, number: u32) -> Result<(), Failure> {
-        locked(&self.table).open.remove(&number).map(drop).ok_or_else(|| missing(number))
+    pub(crate) fn stop(&self, watch_id: u32) -> Result<(), Failure> {
+        locked(&self.table).open.remove(&watch_id).map(drop).ok_or_else(|| not_found(watch_id))
     }
 }
 
-fn missing(number: u32) -> Failure {
-    Failure::Missing(format!("watch {number} not found"))
+fn not_found(watch_id: u32) -> Failure {
+    Failure::Missing(format!("watch {watch_id} not found"))
 }
 
 impl Watcher {
@@ -131,13 +133,13 @@ impl Watcher {
             return Ok(());
         }
         for child in fs::read_dir(directory)?.flatten() {
-            let Ok(found) = child.metadata() else { continue };
+            let Ok(metadata) = child.metadata() else { continue };
             if is_new {
                 state.record(Change::Created, child.path());
             }
-            if found.is_dir() {
+            if metadata.is_dir() {
                 self.add_subdirectory(state, &child.path(), is_new);
-            } else if is_new && found.len() > 0 {
+            } else if is_new && metadata.len() > 0 {
                 state.record(Change::Written, child.path());
             }
         }
@@ -161,15 +163,15 @@ impl Watcher {
         }
     }
 
-    fn handle_event(&self, state: &mut State, Event { directory: number, mask, cookie, name }: Event) {
+    fn handle_event(&self, state: &mut State, Event { directory: watch_id, mask, cookie, name }: Event) {
         state.has_lost_changes |= mask & IN_Q_OVERFLOW != 0;
         if mask & IN_IGNORED != 0 {
-            state.directories.remove(&number);
+            state.directories.remove(&watch_id);
         }
         if name.is_empty() {
             return;
         }
-        let Some(directory) = state.directories.get(&number) else { return };
+        let Some(directory) = state.directories.get(&watch_id) else { return };
         let Some((_, change)) = CHANGES.into_iter().find(|(bits, _)| mask & bits != 0) else { return };
         let path = directory.join(&name);
         if name.starts_with(uploads::STAGING_PREFIX) {
@@ -211,10 +213,10 @@ struct Event {
 
 fn take_event(events: &mut &[u8]) -> Option<Event> {
     let mut word = || Some(u32::from_ne_bytes(events.split_off(..4)?.try_into().ok()?));
-    let number = word()?;
+    let watch_id = word()?;
     let mask = word()?;
     let cookie = word()?;
     let length = word()?;
     let name = String::from_utf8_lossy(events.split_off(..length as usize)?);
-    Some(Event { directory: number.cast_signed(), mask, cookie, name: name.trim_end_matches('\0').to_owned() })
+    Some(Event { directory: watch_id.cast_signed(), mask, cookie, name: name.trim_end_matches('\0').to_owned() })
 }

@@ -52,12 +52,12 @@ impl SandboxHandle {
     pub(crate) async fn wait<T>(&self, step: impl Future<Output = Result<T, AgentError>>) -> Result<T, HttpError> {
         match timeout(REPLY_TIMEOUT, step).await {
             Ok(Ok(done)) => Ok(done),
-            Ok(Err(error)) => Err(self.explain(error).await),
+            Ok(Err(error)) => Err(self.to_http_error(error).await),
             Err(_) => Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, "the sandbox did not respond within a minute")),
         }
     }
 
-    pub(crate) async fn explain(&self, error: AgentError) -> HttpError {
+    pub(crate) async fn to_http_error(&self, error: AgentError) -> HttpError {
         if matches!(error, AgentError::Broken(_)) && self.sandboxes.has_terminated(&self.sandbox).await {
             // E2B clients match this text.
             let text = format!("{} was not found: the sandbox was killed or reached its end of life", self.sandbox.id);

@@ -23,7 +23,7 @@ const ENVD_VERSION: &str = "0.6.4";
 const MAX_REQUEST_BYTES: usize = 256 * 1024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn response(
+pub(crate) async fn api_response(
     api: &Api,
     deployment: &DeploymentName,
     request: Request<Incoming>,
@@ -52,11 +52,11 @@ pub(crate) async fn response(
         (&Method::GET, ["sandboxes"]) => {
             let request = v1::ListSandboxesRequest { deployment: deployment.to_string(), owner: String::new() };
             let (page, next) = listing::page(client.sandbox_list(request, deadline).await?.sandboxes, &query)?;
-            let mut response = response::json(&page.iter().map(describe).collect());
+            let mut api_response = response::json(&page.iter().map(describe).collect());
             if let Some(next) = next.and_then(|next| HeaderValue::try_from(next).ok()) {
-                response.headers_mut().insert("x-next-token", next);
+                api_response.headers_mut().insert("x-next-token", next);
             }
-            Ok(response)
+            Ok(api_response)
         }
         (&Method::GET, ["sandboxes", id]) if *id != "metrics" => {
             let found = client.sandbox_get(request_for(id), deadline).await?;

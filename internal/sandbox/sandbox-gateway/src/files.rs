@@ -31,17 +31,18 @@ struct Fields {
 
 pub(crate) async fn handle(sandbox: &SandboxHandle, name: &str, mut call: Call) -> Result<CallResponse, HttpError> {
     let Fields { path, source, destination, depth, recursive, include_entry, watcher_id, .. } = call.message().await?;
-    let watch =
-        |path, is_tied| Request::Watch(Watch { path, is_recursive: recursive, has_entries: include_entry, is_tied });
+    let watch = |path, is_attached| {
+        Request::Watch(Watch { path, is_recursive: recursive, has_entries: include_entry, is_attached })
+    };
     // An invalid ID becomes 0, which no watch has.
-    let number = watcher_id.parse().unwrap_or(0);
+    let watch_id = watcher_id.parse().unwrap_or(0);
     let request = match name {
         "Stat" => Request::Stat(path),
         "MakeDir" => Request::MakeDirectory(path),
         "Move" => Request::Move(source, destination),
         "Remove" => Request::Remove(path),
         "CreateWatcher" => watch(path, false),
-        "RemoveWatcher" => Request::Unwatch(number),
+        "RemoveWatcher" => Request::Unwatch(watch_id),
         "WatchDir" => return follow(sandbox, &watch(path, true)).await,
         "ListDir" => {
             let entry = |reply| if let Reply::Entry(entry) = reply { Some(entries::entry(&entry)) } else { None };
@@ -53,24 +54,24 @@ pub(crate) async fn handle(sandbox: &SandboxHandle, name: &str, mut call: Call) 
         "GetWatcherEvents" => {
             return Ok(CallResponse::List(
                 "events",
-                connect::items(sandbox, &Request::Changes(number, 0), entries::change).await?,
+                connect::items(sandbox, &Request::Changes(watch_id, 0), entries::change).await?,
             ));
         }
         _ => return Err(HttpError::unsupported(&Method::POST, name)),
     };
     Ok(CallResponse::One(match sandbox.call(&request).await?.1 {
         Reply::Entry(entry) => json!({ "entry": entries::entry(&entry) }),
-        Reply::Watching(number) => json!({ "watcherId": number.to_string() }),
+        Reply::Watching(watch_id) => json!({ "watcherId": watch_id.to_string() }),
         Reply::Done => json!({}),
         _unexpected => return Err(AgentError::unexpected().into()),
     }))
 }
 
 async fn follow(sandbox: &SandboxHandle, request: &Request) -> Result<CallResponse, HttpError> {
-    let (mut agent, Reply::Watching(number)) = sandbox.call(request).await? else {
+    let (mut agent, Reply::Watching(watch_id)) = sandbox.call(request).await? else {
         return Err(AgentError::unexpected().into());
     };
-    let poll_request = Request::Changes(number, KEEPALIVE_INTERVAL.as_millis() as u32);
+    let poll_request = Request::Changes(watch_id, KEEPALIVE_INTERVAL.as_millis() as u32);
     sandbox.wait(agent.send(&poll_request)).await?;
     let next = |(sandbox, mut agent, poll_request): (SandboxHandle, Agent, Request)| async move {
         let event: Value = match sandbox.wait(agent.reply()).await? {

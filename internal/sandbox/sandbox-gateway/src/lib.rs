@@ -86,7 +86,7 @@ impl Gateway {
         let deployment = deployment
             .ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "no sandboxes are configured for this domain"))?;
         match target {
-            Target::Api => control::response(&self.api, &deployment, request).await,
+            Target::Api => control::api_response(&self.api, &deployment, request).await,
             Target::Port { id, port: jaco_sandbox_agent::PORT } => {
                 self.handle_agent_request(&deployment, &id, request).await
             }
@@ -102,23 +102,23 @@ impl Gateway {
     ) -> Result<Response<Body>, HttpError> {
         let SandboxAccess { sandbox, tokens } =
             self.sandboxes.lookup_access(deployment, id).await.map_err(HttpError::from_sandbox_error)?;
-        let link = connect::SandboxHandle { sandboxes: self.sandboxes.clone(), sandbox };
+        let handle = connect::SandboxHandle { sandboxes: self.sandboxes.clone(), sandbox };
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         if path == "/files" {
             tokens::check_file_request(&request, &tokens.access, jaco_text::now_ms())?;
-            return transfer::response(&link, request).await;
+            return transfer::response(&handle, request).await;
         }
         tokens::check_access(request.headers(), &tokens.access)?;
         if path == "/health" {
-            link.sandboxes.connect(&link.sandbox).await.map_err(HttpError::from_sandbox_error)?;
+            handle.sandboxes.connect(&handle.sandbox).await.map_err(HttpError::from_sandbox_error)?;
             return Ok(response::empty(StatusCode::NO_CONTENT));
         }
         let call = |service: &str| if method == Method::POST { path.strip_prefix(service) } else { None };
         if let Some(name) = call("/process.Process/") {
-            Ok(connect::serve_call(request, |call| processes::handle(&link, name, call)).await)
+            Ok(connect::serve_call(request, |call| processes::handle(&handle, name, call)).await)
         } else if let Some(name) = call("/filesystem.Filesystem/") {
-            Ok(connect::serve_call(request, |call| files::handle(&link, name, call)).await)
+            Ok(connect::serve_call(request, |call| files::handle(&handle, name, call)).await)
         } else {
             Err(HttpError::unsupported(&method, &path))
         }

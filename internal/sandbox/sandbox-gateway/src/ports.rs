@@ -65,14 +65,15 @@ async fn proxy(
     port: u16,
     mut request: Request<Incoming>,
 ) -> Result<Response<Body>, HttpError> {
-    let broken = |error: hyper::Error| {
+    let invalid_response = |error: hyper::Error| {
         HttpError::new(StatusCode::BAD_GATEWAY, format!("port {port} did not return a valid HTTP response: {error}"))
     };
     let (agent, _done) = target.call(&jaco_sandbox_agent::Request::Connect(port)).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(agent)).await.map_err(broken)?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(agent)).await.map_err(invalid_response)?;
     gateway.tasks.spawn(connection.with_upgrades());
     let client = hyper::upgrade::on(&mut request);
-    let mut response = sender.send_request(request).await.map_err(broken)?;
+    let mut response = sender.send_request(request).await.map_err(invalid_response)?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let upstream = hyper::upgrade::on(&mut response);
         gateway.tasks.spawn(async move {
@@ -117,8 +118,10 @@ fn take_token(headers: &mut HeaderMap, token: &str) -> bool {
     let prefix = format!("{}=", cookie_name(headers));
     let cookies =
         headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
-    let (own, others): (Vec<&str>, Vec<&str>) = cookies.map(str::trim).partition(|cookie| cookie.starts_with(&prefix));
-    let mut given = own.iter().filter_map(|cookie| cookie.strip_prefix(&prefix)).chain(text(headers, TOKEN_HEADER));
+    let (token_cookies, others): (Vec<&str>, Vec<&str>) =
+        cookies.map(str::trim).partition(|cookie| cookie.starts_with(&prefix));
+    let mut given =
+        token_cookies.iter().filter_map(|cookie| cookie.strip_prefix(&prefix)).chain(text(headers, TOKEN_HEADER));
     let has_token = given.any(|given| tokens::matches_secret(given, token));
     let others = HeaderValue::try_from(others.join("; ")).ok().filter(|others| !others.is_empty());
     headers.remove(TOKEN_HEADER);

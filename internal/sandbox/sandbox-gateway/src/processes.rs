@@ -139,8 +139,8 @@ fn start(StartRequest { process, pty, tag, stdin }: StartRequest, call: &Call) -
         tag,
         terminal: pty.map(TerminalSize::from),
         has_input: stdin.unwrap_or(true),
-        time_limit_ms: call.timeout.map(|duration| (duration.as_millis() as u64).saturating_add(KILL_DELAY_MS)),
-        hangs_up: false,
+        timeout_ms: call.timeout.map(|duration| (duration.as_millis() as u64).saturating_add(KILL_DELAY_MS)),
+        sends_sighup: false,
     }
 }
 
@@ -171,7 +171,7 @@ async fn follow(sandbox: &SandboxHandle, request: &Request) -> Result<CallRespon
             Ok(Ok(Reply::Output(stream, bytes))) => json!({ "data": { stream_name(stream): STANDARD.encode(bytes) } }),
             Ok(Ok(Reply::Ended(exit))) => return Ok(Some((json!({ "end": end_event(exit) }), None))),
             Ok(Ok(_unexpected)) => return Err(AgentError::unexpected().into()),
-            Ok(Err(error)) => return Err(sandbox.explain(error).await),
+            Ok(Err(error)) => return Err(sandbox.to_http_error(error).await),
         };
         Ok(Some((event, Some((sandbox, agent)))))
     };

@@ -31,7 +31,7 @@ const RESET_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) async fn response(sandbox: &SandboxHandle, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
     let path = tokens::query(&request).remove("path");
-    let needed = |path: Option<String>| path.ok_or_else(|| HttpError::invalid("the `path` parameter is missing"));
+    let require_path = |path: Option<String>| path.ok_or_else(|| HttpError::invalid("the `path` parameter is missing"));
     let (head, body) = request.into_parts();
     let boundary = text(&head.headers, "content-type").and_then(|kind| multer::parse_boundary(kind).ok());
     let is_compressed = match text(&head.headers, "content-encoding") {
@@ -44,12 +44,12 @@ pub(crate) async fn response(sandbox: &SandboxHandle, request: Request<Incoming>
         }
     };
     let written = match (&head.method, boundary) {
-        (&Method::GET, _) => return download(sandbox, needed(path)?).await,
+        (&Method::GET, _) => return download(sandbox, require_path(path)?).await,
         (&Method::POST, Some(boundary)) => {
             upload_form(sandbox, path, &metadata(&head.headers)?, body, boundary).await?
         }
         (&Method::POST, None) => {
-            let upload = Upload::begin(sandbox, needed(path)?, metadata(&head.headers)?).await?;
+            let upload = Upload::begin(sandbox, require_path(path)?, metadata(&head.headers)?).await?;
             vec![upload_body(upload, body, is_compressed).await?]
         }
         (method, _) => return Err(HttpError::unsupported(method, "/files")),
@@ -98,8 +98,8 @@ impl<'a> Upload<'a> {
         for chunk in bytes.chunks(wire::CHUNK_BYTES) {
             self.sandbox.wait(self.agent.send(&jaco_sandbox_agent::Request::Data(chunk.to_vec()))).await?;
             // A full file system must abort a huge upload immediately, not after its last byte.
-            if let Some(early) = self.agent.reply().now_or_never() {
-                return Err(self.sandbox.explain(early.err().unwrap_or_else(AgentError::unexpected)).await);
+            if let Some(early_reply) = self.agent.reply().now_or_never() {
+                return Err(self.sandbox.to_http_error(early_reply.err().unwrap_or_else(AgentError::unexpected)).await);
             }
         }
         Ok(())
@@ -175,10 +175,10 @@ fn one_at_a_time(
 ) -> impl Stream<Item = io::Result<Bytes>> {
     chunks.map(Some).chain(stream::iter([None])).filter_map(move |chunk| {
         let bytes = chunk.iter().flatten().map(Bytes::len).sum();
-        let is_stuck = overhead_bytes.fetch_add(bytes, Ordering::Relaxed) > MAX_OVERHEAD_BYTES;
+        let exceeds_overhead = overhead_bytes.fetch_add(bytes, Ordering::Relaxed) > MAX_OVERHEAD_BYTES;
         async move {
             tokio::task::yield_now().await;
-            if is_stuck { Some(Err(io::Error::other("the header of a form part is too large"))) } else { chunk }
+            if exceeds_overhead { Some(Err(io::Error::other("the header of a form part is too large"))) } else { chunk }
         }
     })
 }

@@ -55,19 +55,19 @@ impl Sandboxes {
         let (owner, ttl_ms) = records::check_request(&request, &template, requester)?;
         let capacity = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
         let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
-        let admitted = self.admission.acquire(prefix.clone(), capacity).await;
+        let permit = self.admission.acquire(prefix.clone(), capacity).await;
         // Check for a retry before reporting the limit, because the first request may have taken the owner's last slot.
         let request_hash = records::request_hash(&request, requester);
-        if let Some(earlier) = records::find_by_request_hash(&store.view(), &prefix, request_hash, clock.now_ms()) {
-            return self.with_tokens(earlier);
+        if let Some(existing) = records::find_by_request_hash(&store.view(), &prefix, request_hash, clock.now_ms()) {
+            return self.with_tokens(existing);
         }
-        let admitted = admitted?;
+        let permit = permit?;
         // The creation continues if the caller disconnects. Otherwise a caller could start any number of containers
         // that count toward no owner's limit.
-        let (own, creator) = (self.clone(), requester.identity.clone());
+        let (sandboxes, creator) = (self.clone(), requester.identity.clone());
         let creation = self.manager.tasks.spawn(async move {
-            let _admitted = admitted;
-            own.start_and_record(template, request, CreateParams { owner, creator, ttl_ms, request_hash }).await
+            let _permit = permit;
+            sandboxes.start_and_record(template, request, CreateParams { owner, creator, ttl_ms, request_hash }).await
         });
         creation.await.map_err(InternalError::Creation)?
     }
@@ -85,8 +85,8 @@ impl Sandboxes {
             let now_ms = clock.now_ms();
             let mut transaction = Transaction::new(creator.as_str());
             let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
-            if let Some(earlier) = records::find_by_request_hash(view, &prefix, request_hash, now_ms) {
-                return Ok((transaction, earlier.clone()));
+            if let Some(existing) = records::find_by_request_hash(view, &prefix, request_hash, now_ms) {
+                return Ok((transaction, existing.clone()));
             }
             let slot = records::choose_slot(&mut transaction, view, &template, &owner, request_hash, now_ms)?;
             let key = format!("{prefix}{slot}");
@@ -225,7 +225,7 @@ impl Sandboxes {
         let store = &self.parts.store;
         if SandboxId::new(id).is_ok() && records::by_id(&store.view(), id).is_none() {
             let catch_up = async {
-                let _permit = self.catch_ups.acquire().await;
+                let _permit = self.catch_up_permit.acquire().await;
                 store.linearizable_view().await
             };
             drop(timeout(CATCH_UP_TIMEOUT, catch_up).await);
@@ -257,7 +257,7 @@ impl Sandboxes {
     pub async fn has_terminated(&self, sandbox: &Sandbox) -> bool {
         drop(timeout(CATCH_UP_TIMEOUT, self.parts.store.linearizable_view()).await);
         let view = self.parts.store.view();
-        records::by_id(&view, sandbox.id.as_str()).is_none_or(|now| !now.is_live(self.parts.clock.now_ms()))
+        records::by_id(&view, sandbox.id.as_str()).is_none_or(|latest| !latest.is_live(self.parts.clock.now_ms()))
     }
 
     /// Connects to the agent of a sandbox on any node. Does not check permissions.

@@ -60,12 +60,13 @@ pub(crate) fn list(
     let mut records = Vec::from_iter(view.list::<Sandbox>().filter(is_listed));
     records.sort_by_key(|record| std::cmp::Reverse((record.created_at_ms, &record.id)));
     let mut templates = Template::all(view);
-    templates.retain(|one| {
-        requester.deployments.allows(&one.deployment) && matches(&request.deployment, one.deployment.as_str())
+    templates.retain(|candidate| {
+        requester.deployments.allows(&candidate.deployment)
+            && matches(&request.deployment, candidate.deployment.as_str())
     });
     v1::SandboxList {
         sandboxes: records.into_iter().map(|record| sandbox(view, record)).collect(),
-        templates: templates.iter().map(|one| template(view, one)).collect(),
+        templates: templates.iter().map(|candidate| template(view, candidate)).collect(),
     }
 }
 

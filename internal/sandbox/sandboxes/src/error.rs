@@ -61,7 +61,8 @@ impl From<RequestError> for UserError {
     fn from(rejection: RequestError) -> Self {
         let error = |code| UserError::new(code, rejection.to_string());
         let invalid = |field: &str| error(ErrorCode::ValidationFailed).with("field", field);
-        let over = |limit: usize, unit: &str| error(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit);
+        let limit_error =
+            |limit: usize, unit: &str| error(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit);
         match &rejection {
             RequestError::NotFound(_) => error(ErrorCode::SandboxNotFound),
             RequestError::NoTemplate { .. } => error(ErrorCode::SandboxNotFound).with("field", "template"),
@@ -73,9 +74,9 @@ impl From<RequestError> for UserError {
             RequestError::InvalidVariable => invalid("variables"),
             RequestError::InvalidTtl { .. } => invalid("ttl"),
             RequestError::OwnerLimitReached { limit, .. } | RequestError::ClusterLimitReached { limit } => {
-                over(*limit, "sandboxes")
+                limit_error(*limit, "sandboxes")
             }
-            RequestError::TooManyConnections { limit, .. } => over(*limit, "connections"),
+            RequestError::TooManyConnections { limit, .. } => limit_error(*limit, "connections"),
             RequestError::UnsupportedUser => invalid("user"),
             RequestError::UnsupportedAction => error(ErrorCode::ValidationFailed),
         }

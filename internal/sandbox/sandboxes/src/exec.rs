@@ -122,7 +122,7 @@ impl Exec {
             command: ["tar"].into_iter().chain(arguments).map(str::to_owned).collect(),
             directory: directory.to_owned(),
             has_input: arguments.contains(&"-x"),
-            hangs_up: true,
+            sends_sighup: true,
             ..Start::default()
         };
         let mut stderr = Vec::new();
@@ -159,7 +159,9 @@ impl Exec {
         let print = async {
             loop {
                 match (agent.reply().await?, &mut stderr) {
-                    (Reply::Output(Stream::Stderr, bytes), Some(kept)) if kept.len() < 1024 => kept.extend(bytes),
+                    (Reply::Output(Stream::Stderr, bytes), Some(captured)) if captured.len() < 1024 => {
+                        captured.extend(bytes)
+                    }
                     (Reply::Output(Stream::Stderr, _), Some(_)) => {}
                     (Reply::Output(Stream::Stderr, bytes), None) => self.send(Event::Stderr(bytes)).await,
                     (Reply::Output(Stream::Stdout | Stream::Terminal, bytes), _) => {
@@ -235,14 +237,14 @@ fn command(start: v1::ExecStart) -> Start {
         directory: start.working_dir,
         terminal,
         has_input: start.stdin,
-        hangs_up: true,
+        sends_sighup: true,
         ..Start::default()
     }
 }
 
 fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
-    let short = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
-    TerminalSize { columns: short(size.columns), rows: short(size.rows) }
+    let to_u16 = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    TerminalSize { columns: to_u16(size.columns), rows: to_u16(size.rows) }
 }
 
 /// Splits a path into directory and name. The directory of a bare name is empty, which means the home directory.

@@ -19,11 +19,11 @@ pub fn labels_of(
 ) -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         (label::CLUSTER_ID, cluster_id.to_owned()),
-        (label::SANDBOXES_OF, cluster_id.to_owned()),
+        (label::SANDBOX_CLUSTER_ID, cluster_id.to_owned()),
         (label::DEPLOYMENT, spec.template.deployment.to_string()),
         (label::SERVICE, spec.template.name.to_string()),
         (label::SANDBOX, spec.id.to_string()),
-        (label::SANDBOX_GREETING, greeting.to_owned()),
+        (label::SANDBOX_HANDSHAKE, greeting.to_owned()),
         (label::SANDBOX_USER, spec.user.to_string()),
         (label::SANDBOX_LOG, keeps_log.to_string()),
     ])
@@ -61,7 +61,7 @@ impl InspectedContainer<'_> {
         Some(SandboxInfo {
             id: self.label(label::SANDBOX).parse().ok()?,
             container: self.id.to_owned(),
-            greeting: self.label(label::SANDBOX_GREETING).to_owned(),
+            greeting: self.label(label::SANDBOX_HANDSHAKE).to_owned(),
             user: self.label(label::SANDBOX_USER).parse().ok()?,
             address: if self.is_up { self.address } else { None },
             log: if keeps_log { self.logged() } else { None },

@@ -91,7 +91,7 @@ pub struct Sandboxes {
     manager: Arc<manager::ContainerManager>,
     admission: admission::Admission,
     /// Allows one leader query at a time for unknown sandbox IDs, which anyone can request.
-    catch_ups: Arc<Semaphore>,
+    catch_up_permit: Arc<Semaphore>,
 }
 
 impl Sandboxes {
@@ -101,7 +101,7 @@ impl Sandboxes {
         Sandboxes {
             manager: manager::ContainerManager::new(Arc::clone(&parts)),
             admission: Default::default(),
-            catch_ups: Arc::new(Semaphore::new(1)),
+            catch_up_permit: Arc::new(Semaphore::new(1)),
             parts,
         }
     }

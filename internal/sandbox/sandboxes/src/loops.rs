@@ -24,7 +24,7 @@ impl Sandboxes {
     pub async fn run(&self) {
         if !self.parts.machine.has_been_used() {
             let mut watcher = self.parts.store.watch(WatchFrom::Now);
-            while !self.are_in_use() {
+            while !self.is_in_use() {
                 changed(&mut watcher).await;
             }
         }
@@ -42,7 +42,7 @@ impl Sandboxes {
         self.manager.failures()
     }
 
-    fn are_in_use(&self) -> bool {
+    fn is_in_use(&self) -> bool {
         let view = self.parts.store.view();
         let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
         self.manager.container_count() > 0
@@ -54,7 +54,7 @@ impl Sandboxes {
     async fn wait_for_change(&self, watcher: &mut Watcher, interval: Duration) {
         tokio::select! {
             () = changed(watcher) => {}
-            () = sleep(interval), if self.are_in_use() => {}
+            () = sleep(interval), if self.is_in_use() => {}
         }
     }
 
@@ -98,7 +98,9 @@ impl Sandboxes {
                 Leadership::Leader { term } => records::expire(&store.view(), term, self.parts.clock.now_ms()),
                 Leadership::Follower { .. } => None,
             };
-            for transaction in expiry.into_iter().chain([self.manager.report_exited()]).filter(|one| !one.is_empty()) {
+            for transaction in
+                expiry.into_iter().chain([self.manager.report_exited()]).filter(|candidate| !candidate.is_empty())
+            {
                 if let Err(error) = commit(store, transaction).await {
                     tracing::debug!(%error, "cannot record terminated sandboxes yet");
                 }
@@ -113,12 +115,12 @@ impl Sandboxes {
         loop {
             let needed = self.manager.needed_networks().map(|needed| (needed, self.manager.container_count()));
             if needed != reconciled_for
-                && let Some((kept, _)) = &needed
-                && self.parts.machine.remove_networks(kept).await.is_ok()
+                && let Some((egress_types, _)) = &needed
+                && self.parts.machine.remove_networks(egress_types).await.is_ok()
             {
                 reconciled_for.clone_from(&needed);
             }
-            if needed.is_some() && needed == reconciled_for && !self.are_in_use() {
+            if needed.is_some() && needed == reconciled_for && !self.is_in_use() {
                 changed(&mut watcher).await;
             }
             sleep(SLOW_POLL_INTERVAL).await;
@@ -129,7 +131,7 @@ impl Sandboxes {
         let mut watcher = self.parts.store.watch(WatchFrom::Now);
         let wanted = || {
             let address = relay::address_of(&self.parts.store.view(), self.parts.node)?;
-            self.are_in_use().then_some(address)
+            self.is_in_use().then_some(address)
         };
         loop {
             let Some(address) = wanted() else {

@@ -23,7 +23,7 @@ use crate::error::{InternalError, RequestError, Unavailable};
 use crate::machine::{SandboxInfo, SandboxSpec};
 use crate::template::Template;
 use crate::{Parts, records};
-use inventory::{Inventory, MAX_CONNECTIONS, Purpose};
+use inventory::{ContainerState, Inventory, MAX_CONNECTIONS};
 
 /// The maximum number of concurrent container starts, and of concurrent removals.
 const MAX_CONCURRENT_OPERATIONS: usize = 4;
@@ -43,7 +43,7 @@ pub(crate) struct ContainerManager {
     pub(crate) changed: Notify,
     /// Notified when Docker may have a container that is not in the inventory.
     pub(crate) needs_listing: Notify,
-    starts: Semaphore,
+    start_permits: Semaphore,
     removals: Semaphore,
     checks: Admission,
     pub(crate) tasks: TaskTracker,
@@ -56,7 +56,7 @@ impl ContainerManager {
             inventory: Mutex::default(),
             changed: Notify::new(),
             needs_listing: Notify::new(),
-            starts: Semaphore::new(MAX_CONCURRENT_OPERATIONS),
+            start_permits: Semaphore::new(MAX_CONCURRENT_OPERATIONS),
             removals: Semaphore::new(MAX_CONCURRENT_OPERATIONS),
             checks: Admission::default(),
             tasks: TaskTracker::new(),
@@ -123,8 +123,9 @@ impl ContainerManager {
             let mut agent = dial(info, None).await?;
             agent.call(&Request::Adopt(variables.clone())).await.map(drop)
         };
-        let result =
-            timeout(AGENT_TIMEOUT, set_owner_env).await.unwrap_or_else(|late| Err(AgentError::Broken(late.into())));
+        let result = timeout(AGENT_TIMEOUT, set_owner_env)
+            .await
+            .unwrap_or_else(|elapsed| Err(AgentError::Broken(elapsed.into())));
         if result.is_err() {
             self.record_exit(&info.container);
         }
@@ -145,13 +146,13 @@ impl ContainerManager {
             self.list().await?;
         }
         self.prepare(&template).await?;
-        let spec = self.inventory().reservation(SandboxId::of(rand::random()), template.clone())?;
+        let spec = self.inventory().reserve_spec(SandboxId::of(rand::random()), template.clone())?;
         let started = self.start_agent(&spec).await;
         let mut inventory = self.inventory();
         inventory.starting.remove(&spec.id);
         match &started {
-            Ok(info) if is_for_pool => inventory.add(info.clone(), Purpose::Pool(template)),
-            Ok(info) => inventory.add(info.clone(), Purpose::offered_at(self.parts.clock.monotonic())),
+            Ok(info) if is_for_pool => inventory.add(info.clone(), ContainerState::Pool(template)),
+            Ok(info) => inventory.add(info.clone(), ContainerState::offered_at(self.parts.clock.monotonic())),
             Err(_) => {
                 // The image may be gone, and Docker may have created the container despite the error.
                 inventory.prepared.retain(|prepared| !prepared.has_same_service(&template));
@@ -163,7 +164,7 @@ impl ContainerManager {
 
     async fn start_agent(&self, spec: &SandboxSpec) -> Result<SandboxInfo, UserError> {
         let machine = &self.parts.machine;
-        let _permit = self.starts.acquire().await;
+        let _permit = self.start_permits.acquire().await;
         let info = machine.start(spec).await?;
         let deadline = Instant::now() + AGENT_START_TIMEOUT;
         let mut attempts = 0;
@@ -199,11 +200,11 @@ impl ContainerManager {
             let now_ms = self.parts.clock.now_ms();
             let is_live =
                 view.on_node::<Sandbox>(self.parts.node).any(|record| record.id == *id && record.is_live(now_ms));
-            let absent = if inventory.is_listed { Unavailable::Terminated } else { Unavailable::NodeStarting };
+            let unavailable = if inventory.is_listed { Unavailable::Terminated } else { Unavailable::NodeStarting };
             if !is_live {
-                return Err(absent(id.clone()).into());
+                return Err(unavailable(id.clone()).into());
             }
-            let tracked = inventory.tracked.get_mut(id).ok_or_else(|| absent(id.clone()))?;
+            let tracked = inventory.tracked.get_mut(id).ok_or_else(|| unavailable(id.clone()))?;
             tracked.mark_recorded();
             (tracked.info.clone(), Arc::clone(&tracked.connections))
         };
@@ -249,8 +250,9 @@ impl ContainerManager {
         if !inventory.is_listed {
             return;
         }
-        let pooled = self.pooled(&view);
-        let removals = inventory.removals(&view, self.parts.node, &pooled, (clock.now_ms(), clock.monotonic()));
+        let eligible_templates = self.eligible_templates(&view);
+        let removals =
+            inventory.removals(&view, self.parts.node, &eligible_templates, (clock.now_ms(), clock.monotonic()));
         let mut logs = Vec::new();
         for SandboxInfo { log, address, .. } in
             inventory.tracked.values().filter(|tracked| tracked.has_had_record).map(|tracked| &tracked.info)
@@ -261,13 +263,13 @@ impl ContainerManager {
         for info in removals {
             self.tasks.spawn(Arc::clone(self).remove(info));
         }
-        for template in inventory.fills(&pooled, clock.monotonic()) {
-            self.tasks.spawn(Arc::clone(self).fill(template));
+        for template in inventory.pool_fills(&eligible_templates, clock.monotonic()) {
+            self.tasks.spawn(Arc::clone(self).fill_pool(template));
         }
     }
 
     /// Returns the templates whose sandboxes may start on this node.
-    fn pooled(&self, view: &View) -> Vec<Template> {
+    fn eligible_templates(&self, view: &View) -> Vec<Template> {
         let node = view.get::<Node>(&self.parts.node.to_string());
         let all = Template::all(view).into_iter();
         all.filter(|template| node.is_some_and(|node| template.may_start_on(view, node))).collect()
@@ -287,7 +289,7 @@ impl ContainerManager {
         self.changed.notify_one();
     }
 
-    async fn fill(self: Arc<Self>, template: Template) {
+    async fn fill_pool(self: Arc<Self>, template: Template) {
         let key = template.key();
         let has_failed = self.inventory().failures.contains_key(&key);
         let filled = match template.settings.pool {
@@ -322,8 +324,9 @@ impl ContainerManager {
     /// starting.
     pub(crate) fn needed_networks(&self) -> Option<BTreeSet<Egress>> {
         let inventory = self.inventory();
-        let pooled = self.pooled(&self.parts.store.view()).into_iter().map(|template| template.settings.egress);
-        (inventory.is_listed && inventory.starting.is_empty()).then(|| pooled.collect())
+        let eligible_templates =
+            self.eligible_templates(&self.parts.store.view()).into_iter().map(|template| template.settings.egress);
+        (inventory.is_listed && inventory.starting.is_empty()).then(|| eligible_templates.collect())
     }
 
     pub(crate) fn container_count(&self) -> usize {

@@ -93,15 +93,15 @@ pub(crate) fn find_by_request_hash<'a>(
     view.list_prefix::<Sandbox>(prefix).find(|sandbox| sandbox.request_hash == Some(hash) && sandbox.is_live(now_ms))
 }
 
-fn owner(named: &str, requester: &Requester) -> Result<String, RequestError> {
-    if named.is_empty() || named == requester.identity {
+fn owner(requested: &str, requester: &Requester) -> Result<String, RequestError> {
+    if requested.is_empty() || requested == requester.identity {
         return Ok(requester.identity.clone());
     }
     if !requester.permissions.role.allows(Role::Deployer) {
         return Err(RequestError::OtherOwnerDenied { identity: requester.identity.clone() });
     }
-    let name =
-        OperatorName::new(named).map_err(|problem| RequestError::InvalidOwner { rule: problem.rule.to_string() })?;
+    let name = OperatorName::new(requested)
+        .map_err(|problem| RequestError::InvalidOwner { rule: problem.rule.to_string() })?;
     Ok(name.into())
 }
 

@@ -58,9 +58,9 @@ impl Template {
         known.retain(|template| scope.allows(&template.deployment));
         known.retain(|template| deployment.is_empty() || template.deployment.as_str() == deployment);
         let keys = |templates: &[Template]| Vec::from_iter(templates.iter().map(Template::key));
-        let named =
+        let matching =
             Vec::from_iter(known.iter().filter(|known| name.is_empty() || known.name.as_str() == name).cloned());
-        match named.as_slice() {
+        match matching.as_slice() {
             [only] => Ok(only.clone()),
             [] => Err(RequestError::NoTemplate { name: name.to_owned(), known: keys(&known) }),
             several => Err(RequestError::SeveralTemplates(keys(several))),
@@ -108,12 +108,12 @@ impl Template {
 
     /// Returns the nodes to try, in order: healthy nodes first, then those with the fewest sandboxes. The local node
     /// wins ties.
-    pub(crate) fn nodes<'a>(&self, view: &'a View, own: NodeId) -> Vec<&'a Node> {
+    pub(crate) fn nodes<'a>(&self, view: &'a View, local_node: NodeId) -> Vec<&'a Node> {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| self.may_start_on(view, node)));
         nodes.sort_by_cached_key(|node| {
             let is_healthy = view.get::<NodeStatus>(&node.id.to_string()).is_some_and(NodeStatus::is_healthy);
             let running = view.on_node::<Sandbox>(node.id).filter(|sandbox| sandbox.stopped.is_none()).count();
-            (!is_healthy, running, node.id != own)
+            (!is_healthy, running, node.id != local_node)
         });
         nodes
     }
@@ -130,8 +130,8 @@ pub fn failing_templates(view: &View, node_health: &BTreeMap<NodeId, v1::Vitals>
         let failures: Vec<String> = nodes.map(failure).collect::<Option<_>>()?;
         Some(failures.into_iter().next().unwrap_or_else(|| NO_NODE.to_owned()))
     };
-    let offered = Template::all(view).into_iter().filter(|template| !template.is_stopped(view));
-    offered.filter_map(|template| reason(&template).map(|reason| (template, reason))).collect()
+    let active = Template::all(view).into_iter().filter(|template| !template.is_stopped(view));
+    active.filter_map(|template| reason(&template).map(|reason| (template, reason))).collect()
 }
 
 pub(crate) const NO_NODE: &str = "no ready, schedulable node matches the template's `constraints`";

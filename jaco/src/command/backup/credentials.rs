@@ -30,7 +30,7 @@ impl Login {
     pub fn read(&self) -> Result<RepositoryLogin, UserError> {
         let read = |file: &Option<PathBuf>| file.as_deref().map(read_file).transpose().map(Option::unwrap_or_default);
         Ok(RepositoryLogin {
-            variables: variables(&read(&self.login_file)?)?,
+            variables: parse_variables(&read(&self.login_file)?)?,
             ssh_key: read(&self.ssh_key_file)?,
             known_hosts: read(&self.known_hosts_file)?,
             authority: read(&self.repository_ca_file)?,
@@ -39,9 +39,9 @@ impl Login {
 }
 
 /// Parses variables in shell or `env_file` syntax. Errors never quote a line.
-fn variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
+fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
-    let variable = |(line, number): (&str, u32)| {
+    let parse_line = |(line, number): (&str, u32)| {
         let (name, value) = line.trim_start_matches("export ").split_once('=').ok_or_else(|| {
             UserError::new(ErrorCode::Usage, format!("line {number} of --login-file must have the form NAME=VALUE"))
         })?;
@@ -50,7 +50,10 @@ fn variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
         Ok((name.trim().to_ascii_uppercase(), unquoted.unwrap_or(value).to_owned()))
     };
     // An AWS credentials file starts with `[default]`, and uses the same names in lowercase.
-    lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#') && *line != "[default]").map(variable).collect()
+    lines
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#') && *line != "[default]")
+        .map(parse_line)
+        .collect()
 }
 
 #[cfg(test)]
@@ -63,10 +66,10 @@ mod tests {
         for text in
             ["AWS_KEY=a=b#/", "\u{feff}# S3\r\n\r\nexport AWS_KEY='a=b#/'\r\n", "[default]\naws_key = \"a=b#/\"\n"]
         {
-            assert_eq!(variables(text).unwrap(), expected, "{text}");
+            assert_eq!(parse_variables(text).unwrap(), expected, "{text}");
         }
         assert_eq!(
-            variables("A=b\nhunter2").unwrap_err().message,
+            parse_variables("A=b\nhunter2").unwrap_err().message,
             "line 2 of --login-file must have the form NAME=VALUE"
         );
     }

@@ -47,19 +47,19 @@ pub async fn follow(
     mut events: Events<BackupEvent>,
     name: &str,
     invocation: &Invocation<'_>,
-    mut other: impl FnMut(Event),
+    mut on_event: impl FnMut(Event),
 ) -> Result<Done, UserError> {
     let mut meter = Meter::new(name, invocation);
     let mut line = ProgressLine::default();
     loop {
         let next = events.next().await?;
-        let ended = || {
+        let closed_error = || {
             UserError::new(
                 ErrorCode::Unreachable,
                 "the connection closed before the operation finished; check `jaco backup status`",
             )
         };
-        match next.ok_or_else(ended)?.event {
+        match next.ok_or_else(closed_error)?.event {
             Some(Event::Progress(progress)) => {
                 if !line.should_show(&progress) {
                     continue;
@@ -74,7 +74,7 @@ pub async fn follow(
                 return Ok(done);
             }
             Some(event @ (Event::Listed(_) | Event::Plan(_))) => {
-                other(event);
+                on_event(event);
                 invocation.other_lines().mark();
             }
             None => {}

@@ -28,26 +28,26 @@ pub(super) async fn save(
     let request = ExportImageRequest { digest: digest.to_owned(), known: known.clone() };
     let mut chunks = client.image_export(request, Deadline::after(NORMAL_TIMEOUT)).await?;
     let mut names = Vec::new();
-    let mut open = None::<Blob>;
+    let mut current_blob = None::<Blob>;
     while let Some(message) = chunks.next().await? {
         match message.piece {
             Some(Piece::Blob(digest)) => {
-                open.take().map_or(Ok(()), |blob| blob.finish(&dir))?;
+                current_blob.take().map_or(Ok(()), |blob| blob.finish(&dir))?;
                 let name = digest.trim_start_matches("sha256:").to_owned();
                 if !known.contains(&digest) {
                     let file = AtomicFile::unique_in(&dir, ".tmp").map_err(at_path(&dir)).map_err(local_error)?;
-                    open = Some(Blob { name: name.clone(), file: Hashing::new(file) });
+                    current_blob = Some(Blob { name: name.clone(), file: Hashing::new(file) });
                 }
                 names.push(name);
             }
             Some(Piece::Data(data)) => {
-                let blob = open.as_mut().ok_or_else(|| local_error("the node sent unexpected image data"))?;
+                let blob = current_blob.as_mut().ok_or_else(|| local_error("the node sent unexpected image data"))?;
                 blob.file.write_all(&data).map_err(local_error)?;
             }
             None => {}
         }
     }
-    open.map_or(Ok(()), |blob| blob.finish(&dir))?;
+    current_blob.map_or(Ok(()), |blob| blob.finish(&dir))?;
     sync_directory(&dir).map_err(local_error)?;
     Ok(names)
 }

@@ -70,28 +70,30 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     };
     let client = invocation.connect().await?;
     if arguments.dry_run {
-        return invocation.printer().show(&call(&client, request, invocation).await?);
+        return invocation.printer().show(&request_restore(&client, request, invocation).await?);
     }
     if !arguments.yes {
-        let plan = call(&client, request.clone(), invocation).await?;
+        let plan = request_restore(&client, request.clone(), invocation).await?;
         // A plan without volumes changes nothing, so it needs no confirmation. The next request reports why it is
         // empty.
         if !plan.volumes.is_empty() || !request.second.is_empty() {
-            show(&plan);
+            print_plan(&plan);
             confirm("Restore?").await?;
         }
         request.plan = plan.digest;
     }
-    invocation.printer().show(&call(&client, RestoreBackupRequest { dry_run: false, ..request }, invocation).await?)
+    invocation
+        .printer()
+        .show(&request_restore(&client, RestoreBackupRequest { dry_run: false, ..request }, invocation).await?)
 }
 
-fn show(plan: &RestorePlan) {
+fn print_plan(plan: &RestorePlan) {
     write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
 }
 
 /// Sends a restore request and returns the plan and its result. Except in a dry run, prints the plan first if the user
 /// has not already confirmed it.
-pub async fn call(
+pub async fn request_restore(
     client: &Client,
     request: RestoreBackupRequest,
     invocation: &Invocation<'_>,
@@ -100,10 +102,10 @@ pub async fn call(
     let events = client.restore_backup(request.clone(), invocation.deadline(NORMAL_TIMEOUT)).await?;
     let mut plan = RestorePlan::default();
     let keep_plan = |event| {
-        if let Event::Plan(sent) = event {
-            plan = RestorePlan::new(sent, &request);
+        if let Event::Plan(wire_plan) = event {
+            plan = RestorePlan::new(wire_plan, &request);
             if shows_plan && !plan.volumes.is_empty() {
-                show(&plan);
+                print_plan(&plan);
             }
         }
     };

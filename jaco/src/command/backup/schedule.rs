@@ -49,19 +49,19 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         )
         .into());
     }
-    let failed =
+    let timer_error =
         |error: io::Error| UserError::new(ErrorCode::Usage, format!("cannot update the systemd timer: {error}"));
     if let Some(directory) = &arguments.sets.dir {
-        let directory = std::path::absolute(directory).map_err(failed)?;
-        let executable = std::env::current_exe().map_err(failed)?;
+        let directory = std::path::absolute(directory).map_err(timer_error)?;
+        let executable = std::env::current_exe().map_err(timer_error)?;
         let units = units(&executable, &directory, arguments)?;
         check_time(&arguments.at).await?;
         private_file::create_directory(&directory)?;
         set::check_owners(&executable).and_then(|()| set::check_owners(&directory))?;
         set::open_lock_file(&directory)?;
-        let before = installed();
-        install(units).await.map_err(failed)?;
-        if let Some(Schedule { at, directory, flags, .. }) = before {
+        let previous = installed_schedule();
+        install(units).await.map_err(timer_error)?;
+        if let Some(Schedule { at, directory, flags, .. }) = previous {
             invocation.warn(&format!(
                 "this replaces all settings of the previous schedule: --dir {directory} {flags} --at {at}"
             ));
@@ -71,7 +71,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
                 .warn("each service is stopped while its volume is copied, unless it has `pre_backup`; see --freeze");
         }
     } else if arguments.off && Path::new(UNIT_DIRECTORY).join(TIMER).exists() {
-        remove().await.map_err(failed)?;
+        remove().await.map_err(timer_error)?;
     }
     invocation.printer().show(&describe().await)
 }
@@ -81,7 +81,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
 pub(super) fn check_directory(directory: &Path) -> Result<(), UserError> {
     let is_scheduled =
         |schedule: &Schedule| std::path::absolute(directory).is_ok_and(|path| path == Path::new(&schedule.directory));
-    let Some(schedule) = installed().filter(is_scheduled) else { return Ok(()) };
+    let Some(schedule) = installed_schedule().filter(is_scheduled) else { return Ok(()) };
     let expected = if schedule.is_marked { directory.join(set::LOCK) } else { directory.to_owned() };
     if expected.exists() {
         return Ok(());
@@ -106,8 +106,8 @@ fn units(executable: &Path, directory: &Path, arguments: &Arguments) -> Result<[
     if let Some(text) = [&*executable, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
         return Err(invalid(format!("{text:?} contains a character that has a special meaning to systemd")));
     }
-    let head = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
-    let volumes = match freeze.limit() {
+    let header = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
+    let volume_flags = match freeze.limit() {
         Some(limit) => {
             let limit = humantime::format_duration(limit).to_string().replace(' ', "");
             format!(" --freeze --freeze-limit {limit}")
@@ -117,12 +117,12 @@ fn units(executable: &Path, directory: &Path, arguments: &Arguments) -> Result<[
     };
     // The unit omits `export`, so that it still works after a rollback to a release without that subcommand.
     let service = format!(
-        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKER_LINE}\n\n[Service]\nType=oneshot\n\
-         ExecStart=\"{executable}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\
+        "{header}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKER_LINE}\n\n[Service]\nType=oneshot\n\
+         ExecStart=\"{executable}\" backup --dir \"{directory}\" --keep {keep}{volume_flags}\n\
          # A backup that hangs must not keep the next one from starting.\nTimeoutStartSec=20h\nNoNewPrivileges=yes\n"
     );
     let timer = format!(
-        "{head}\n\n[Timer]\nOnCalendar={at}\nAccuracySec=1s\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
+        "{header}\n\n[Timer]\nOnCalendar={at}\nAccuracySec=1s\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
     );
     Ok([(SERVICE, service), (TIMER, timer)])
 }
@@ -163,7 +163,7 @@ struct Schedule {
     is_marked: bool,
 }
 
-fn installed() -> Option<Schedule> {
+fn installed_schedule() -> Option<Schedule> {
     let setting = |unit, key: &str| {
         let text = std::fs::read_to_string(Path::new(UNIT_DIRECTORY).join(unit)).ok()?;
         text.lines().find_map(|line| Some(line.strip_prefix(key)?.to_owned()))
@@ -179,7 +179,7 @@ fn installed() -> Option<Schedule> {
 }
 
 async fn describe() -> Sentence {
-    let Some(Schedule { at, directory, flags, .. }) = installed() else {
+    let Some(Schedule { at, directory, flags, .. }) = installed_schedule() else {
         let text = "This node has no backup schedule. To create one:\n  jaco backup schedule --dir \
                     /var/backups/jaco\nFor cluster backups to a repository, see `jaco backup status`.";
         return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
@@ -199,6 +199,6 @@ async fn describe() -> Sentence {
             "To back up now: systemctl start jaco-backup"
         },
     );
-    let facts = BackupSchedule { at, scheduled: true, directory, next, newest, failed: has_failed };
-    Sentence::new(text, &facts.at, &facts)
+    let view = BackupSchedule { at, scheduled: true, directory, next, newest, failed: has_failed };
+    Sentence::new(text, &view.at, &view)
 }

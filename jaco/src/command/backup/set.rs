@@ -96,8 +96,8 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     }
     let volumes = index.volumes.len();
     let text = format!("Wrote {}\nVolumes saved: {volumes}. Old backups removed: {removed}.", set.display());
-    let facts = BackupSet { path: set.display().to_string(), volumes, removed };
-    invocation.printer().show(&Sentence::new(text, &facts.path, &facts))
+    let view = BackupSet { path: set.display().to_string(), volumes, removed };
+    invocation.printer().show(&Sentence::new(text, &view.path, &view))
 }
 
 /// Renames the finished set to its final name in `directory`, and syncs both so that they survive a power failure.
@@ -111,14 +111,14 @@ fn publish(partial: &Path, set: &Path, directory: &Path) -> io::Result<()> {
 pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     let path = path.canonicalize().map_err(at_path(path)).map_err(local_error)?;
     for part in path.ancestors() {
-        let found = fs::metadata(part).map_err(at_path(part)).map_err(local_error)?;
+        let stat = fs::metadata(part).map_err(at_path(part)).map_err(local_error)?;
         // An NFS server usually squashes root to nobody.
-        let is_squashed = found.uid() == NOBODY && crate::linux::is_on_nfs(part);
-        let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
-        let all_may_write = found.mode() & WORLD_WRITABLE != 0;
-        let others_may_fill = all_may_write && part == path;
-        let others_may_replace = all_may_write && found.mode() & STICKY == 0;
-        if !is_ours || others_may_fill || others_may_replace {
+        let is_squashed = stat.uid() == NOBODY && crate::linux::is_on_nfs(part);
+        let has_trusted_owner = stat.uid() == 0 || stat.uid() == rustix::process::geteuid().as_raw() || is_squashed;
+        let is_world_writable = stat.mode() & WORLD_WRITABLE != 0;
+        let allows_new_entries = is_world_writable && part == path;
+        let allows_replacement = is_world_writable && stat.mode() & STICKY == 0;
+        if !has_trusted_owner || allows_new_entries || allows_replacement {
             let text = format!(
                 "{} is owned or writable by another user; choose a location that only root can modify",
                 part.display()
@@ -137,10 +137,10 @@ pub(super) fn open_lock_file(directory: &Path) -> Result<File, UserError> {
 
 fn lock(directory: &Path) -> Result<File, UserError> {
     let lock = open_lock_file(directory)?;
-    let busy = |error| {
+    let conflict_error = |error| {
         UserError::new(ErrorCode::Conflict, format!("another backup is writing to {}: {error}", directory.display()))
     };
-    lock.try_lock().map_err(busy)?;
+    lock.try_lock().map_err(conflict_error)?;
     Ok(lock)
 }
 
@@ -179,18 +179,20 @@ async fn add_volumes(
     index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes on {node}: {reason}")));
     index.left_out.clone_from(&listed.unlisted);
     // Marks the set as incomplete, so that it does not rotate out the last set that contains the volume.
-    let gone = listed
+    let missing_volumes = listed
         .missing
         .iter()
         .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
-    index.missing.extend(
-        gone.map(|volume| format!("{} on {}: the volume does not exist; see `jaco status`", name(volume), volume.host)),
-    );
+    index
+        .missing
+        .extend(missing_volumes.map(|volume| {
+            format!("{} on {}: the volume does not exist; see `jaco status`", name(volume), volume.host)
+        }));
     let deadline = Deadline::after(VOLUMES_TIMEOUT);
     let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for group in groups(&listed.volumes, freeze_limit.is_some()) {
-        let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
-        let saved = share.limit(save(client, &group, set, freeze_limit, invocation)).await;
+        let group_deadline = Deadline::after(deadline.remaining().unwrap_or_default() / 2);
+        let saved = group_deadline.limit(save(client, &group, set, freeze_limit, invocation)).await;
         match saved.unwrap_or_else(|| Err(local_error("timed out"))) {
             Ok(saved) => index.volumes.extend(saved),
             Err(error) => {

@@ -87,9 +87,14 @@ fn time_to_cron(text: &str) -> Result<String, String> {
 pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let Arguments { every, at, cron, .. } = arguments;
     let schedule = |cron: &str| BackupSchedule { cron: cron.to_owned(), time_zone: arguments.time_zone.clone() };
-    let times = [every, at, cron].into_iter().find_map(Option::as_deref);
+    let cron_expression = [every, at, cron].into_iter().find_map(Option::as_deref);
     // An empty variable in a script must not disable backups.
-    if times.into_iter().chain(arguments.verify.as_deref()).chain(arguments.deployment.as_deref()).any(str::is_empty) {
+    if cron_expression
+        .into_iter()
+        .chain(arguments.verify.as_deref())
+        .chain(arguments.deployment.as_deref())
+        .any(str::is_empty)
+    {
         return Err(jaco_types::UserError::new(
             jaco_types::ErrorCode::Usage,
             "the deployment name, --cron and --verify must not be empty",
@@ -100,7 +105,7 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let request = ChangeBackupsRequest {
         deployment: arguments.deployment.clone().unwrap_or_default(),
         resets: arguments.reset,
-        schedule: if arguments.off { Some(BackupSchedule::default()) } else { times.map(schedule) },
+        schedule: if arguments.off { Some(BackupSchedule::default()) } else { cron_expression.map(schedule) },
         keep_within_ms: arguments.keep_within.map(milliseconds),
         keep_daily: arguments.keep_daily,
         keep_weekly: arguments.keep_weekly,

@@ -93,14 +93,15 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let Some(path) = &arguments.path else {
         return super::repository::verify(arguments.recovery_key_file.as_deref(), invocation).await;
     };
-    let found = LocatedBackup::at(path)?;
-    let state = found.state();
-    let path = found.path;
-    let index = found.is_set.then(|| Index::read(&path)).transpose();
+    let backup = LocatedBackup::at(path)?;
+    let state = backup.state();
+    let path = backup.path;
+    let index = backup.is_set.then(|| Index::read(&path)).transpose();
     let index = index.map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
-    let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
-    words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
-    let mut content: Content = restore::run_jacod(words).await?;
+    let mut jacod_arguments: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
+    jacod_arguments
+        .extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
+    let mut content: Content = restore::run_jacod(jacod_arguments).await?;
     let Index { volumes, images, missing, left_out, .. } = index.unwrap_or_default();
     left_out.iter().for_each(|data| invocation.warn(&format!("the backup omits {data}")));
     for SavedImage { image, blobs, .. } in images {

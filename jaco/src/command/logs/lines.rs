@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
 use crate::resumable_stream::{Resumable, is_transient, resume};
-use crate::run_log::{OVERLAP_WINDOW, Printed};
+use crate::run_log::{OVERLAP_WINDOW, PrintedLines};
 use crate::text::{duration, keep_only_colors, one_line};
 use crate::view::log::Line;
 
@@ -21,7 +21,7 @@ pub(super) fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn cannot_search() -> Failure {
+fn search_unsupported() -> Failure {
     let text = "this node runs a release that does not store logs and cannot search them; upgrade it, or query \
                 another node with --server";
     UserError::new(ErrorCode::VersionIncompatible, text).into()
@@ -40,9 +40,9 @@ pub(super) struct Lines {
     /// timestamps are used instead.
     cursor: Option<LogCursor>,
     /// All lines up to this time were printed. A resumed stream starts slightly earlier.
-    complete: Option<Instant>,
-    opened: Option<Instant>,
-    printed: Printed,
+    printed_until: Option<Instant>,
+    opened_at: Option<Instant>,
+    printed: PrintedLines,
     /// Whether the daemon reported missing lines.
     warned: bool,
     on_terminal: bool,
@@ -64,9 +64,9 @@ impl Lines {
             shows_time: false,
             is_sandbox: false,
             cursor: None,
-            complete: None,
-            opened: None,
-            printed: Printed::default(),
+            printed_until: None,
+            opened_at: None,
+            printed: PrintedLines::default(),
             warned: false,
             on_terminal: std::io::stdout().is_terminal(),
             colors: colored.then(BTreeMap::new),
@@ -84,12 +84,12 @@ impl Lines {
         let mut stream = self.open(client, deadline).await?;
         loop {
             let Some(message) = deadline.limit(stream.next()).await else {
-                let length = duration(deadline.length());
+                let length = duration(deadline.timeout());
                 let text = format!("timed out after {length} while reading the logs; use --timeout to wait longer");
                 return Err(UserError::new(ErrorCode::WaitTimeout, text).into());
             };
             match message? {
-                None if self.is_search && self.cursor.is_none() => return Err(cannot_search()),
+                None if self.is_search && self.cursor.is_none() => return Err(search_unsupported()),
                 None => return Ok(()),
                 Some(message) => self.handle(message, &mut printer, invocation)?,
             }
@@ -100,17 +100,17 @@ impl Lines {
     /// are requested again.
     pub(super) async fn follow_after(
         mut self,
-        read: Result<(), Failure>,
+        read_result: Result<(), Failure>,
         client: &Client,
         invocation: &Invocation<'_>,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        match read {
+        match read_result {
             // Without a cursor, `--tail 0` repeats its original request, because a resumed request would also print
             // lines from the last few seconds.
-            Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.complete = self.opened,
+            Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.printed_until = self.opened_at,
             Ok(()) => {}
-            Err(Failure::Errors(errors)) if errors.iter().all(is_transient) && self.opened.is_some() => {}
+            Err(Failure::Errors(errors)) if errors.iter().all(is_transient) && self.opened_at.is_some() => {}
             Err(failure) => return Err(failure),
         }
         self.request.follow = true;
@@ -127,7 +127,7 @@ impl Lines {
 
     fn print(&mut self, lines: Vec<LogLine>, printer: &mut StdoutPrinter) -> Result<(), Failure> {
         if self.request.follow && !lines.is_empty() {
-            self.complete = Some(Instant::now());
+            self.printed_until = Some(Instant::now());
         }
         let mut shown = Vec::with_capacity(lines.len());
         for line in lines {
@@ -148,15 +148,15 @@ impl Lines {
     }
 
     /// Returns the request for the next stream. After a lost connection, it starts where the previous stream ended.
-    fn resumed(&self, now: Instant) -> LogsRequest {
+    fn resume_request(&self, now: Instant) -> LogsRequest {
         let mut request = self.request.clone();
         request.search.iter_mut().for_each(|search| search.after.clone_from(&self.cursor));
-        if let Some(complete) = self.complete {
-            request.since_ms = Some(millis(now.duration_since(complete) + OVERLAP_WINDOW));
+        if let Some(printed_until) = self.printed_until {
+            request.since_ms = Some(millis(now.duration_since(printed_until) + OVERLAP_WINDOW));
             request.tail = None;
-        } else if let Some(opened) = self.opened {
+        } else if let Some(opened_at) = self.opened_at {
             let since = request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis);
-            request.since_ms = Some(millis(since.saturating_add(now.duration_since(opened))));
+            request.since_ms = Some(millis(since.saturating_add(now.duration_since(opened_at))));
         }
         request
     }
@@ -175,13 +175,13 @@ impl Resumable for Lines {
     const NAME: &'static str = "the log stream";
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
-        let request = self.resumed(Instant::now());
+        let request = self.resume_request(Instant::now());
         let stream = if self.is_sandbox {
             client.sandbox_logs(request, deadline).await?
         } else {
             client.logs(request, deadline).await?
         };
-        self.opened.get_or_insert_with(Instant::now);
+        self.opened_at.get_or_insert_with(Instant::now);
         self.printed.expect_repeats();
         Ok(stream)
     }
@@ -193,12 +193,12 @@ impl Resumable for Lines {
         invocation: &Invocation<'_>,
     ) -> Result<(), Failure> {
         match message.event {
-            Some(logs_response::Event::Line(_)) if self.is_search => return Err(cannot_search()),
+            Some(logs_response::Event::Line(_)) if self.is_search => return Err(search_unsupported()),
             Some(logs_response::Event::Line(line)) => self.print(vec![line], printer)?,
             Some(logs_response::Event::Lines(batch)) => {
                 self.print(batch.lines, printer)?;
-                if let Some(mut moved) = batch.cursor {
-                    self.cursor.get_or_insert_default().next.append(&mut moved.next);
+                if let Some(mut batch_cursor) = batch.cursor {
+                    self.cursor.get_or_insert_default().next.append(&mut batch_cursor.next);
                 }
             }
             Some(logs_response::Event::Warning(warning)) => {
@@ -246,14 +246,14 @@ mod tests {
         let request = LogsRequest { since_ms: Some(1_000), tail: Some(3), ..LogsRequest::default() };
         let mut lines = Lines::new(request.clone(), false);
         let now = Instant::now();
-        assert_eq!(lines.resumed(now), request, "the first time");
-        lines.opened = Some(now);
+        assert_eq!(lines.resume_request(now), request, "the first time");
+        lines.opened_at = Some(now);
         let later = now + Duration::from_secs(60);
-        let resumed = lines.resumed(later);
-        assert_eq!((resumed.since_ms, resumed.tail), (Some(61_000), Some(3)), "nothing was printed yet");
-        lines.complete = Some(now + Duration::from_secs(50));
-        let resumed = lines.resumed(later);
-        assert_eq!((resumed.since_ms, resumed.tail), (Some(15_000), None));
+        let resume_request = lines.resume_request(later);
+        assert_eq!((resume_request.since_ms, resume_request.tail), (Some(61_000), Some(3)), "nothing was printed yet");
+        lines.printed_until = Some(now + Duration::from_secs(50));
+        let resume_request = lines.resume_request(later);
+        assert_eq!((resume_request.since_ms, resume_request.tail), (Some(15_000), None));
     }
 
     #[test]

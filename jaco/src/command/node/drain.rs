@@ -13,8 +13,8 @@ use crate::view::node_list::Drained;
 use crate::wait::node::{Goal, until_done};
 
 /// Returns the node's volumes and host paths that services use.
-fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
-    let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
+fn used_copies<'a>(listing: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
+    let copies = listing.volumes.iter().chain(&listing.missing).chain(&listing.paths);
     let is_used = |copy: &Volume| !copy.services.is_empty() && !copy.is_scaled_down;
     copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && is_used(copy)).collect()
 }
@@ -22,8 +22,8 @@ fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a V
 /// Returns the copies in `used` that no service uses in the later listing.
 fn abandoned_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
     used.iter().copied().filter(|copy| {
-        let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
-        unused.any(|now| now.engine_name == copy.engine_name && now.host == copy.host)
+        let mut unused = after.volumes.iter().filter(|later| later.services.is_empty());
+        unused.any(|later| later.engine_name == copy.engine_name && later.host == copy.host)
     })
 }
 
@@ -55,24 +55,24 @@ pub(super) async fn run(
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await;
     let before = if force || waits { list().await } else { Ok(Default::default()) };
     // A failed listing must not prevent an operator from draining a node.
-    let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
-        listed.unwrap_or_else(|error| {
+    let or_warn = |listing: Result<ListVolumesResponse, UserError>| {
+        listing.unwrap_or_else(|error| {
             invocation.warn(&list_failed_warning(hostname, &error.message));
             ListVolumesResponse::default()
         })
     };
-    let mut losses = Vec::from_iter(before.as_ref().err().map(|error| list_failed_warning(hostname, &error.message)));
+    let mut warnings = Vec::from_iter(before.as_ref().err().map(|error| list_failed_warning(hostname, &error.message)));
     let before = before.unwrap_or_default();
     let used = used_copies(&before, hostname);
     // An unresponsive node's volumes are listed as missing only after the node is marked down.
-    let mut unanswered =
+    let mut unresponsive =
         before.unanswered.iter().filter(|(host, _)| used.is_empty() && host.eq_ignore_ascii_case(hostname));
-    losses.extend(unanswered.next().map(|(_, reason)| list_failed_warning(hostname, reason)));
+    warnings.extend(unresponsive.next().map(|(_, reason)| list_failed_warning(hostname, reason)));
     if force {
-        losses.extend(used.iter().map(|copy| abandoned_warning(copy)));
-        countdown.warn_and_wait(&losses, invocation).await;
+        warnings.extend(used.iter().map(|copy| abandoned_warning(copy)));
+        countdown.warn_and_wait(&warnings, invocation).await;
     } else {
-        losses.iter().for_each(|text| invocation.warn(text));
+        warnings.iter().for_each(|text| invocation.warn(text));
     }
     // A hung node delays the listing, which must not count against the drain timeout.
     let deadline = invocation.deadline(if waits { WAIT_TIMEOUT } else { SHORT_TIMEOUT });

@@ -29,12 +29,12 @@ pub struct JoinArguments {
 /// The maximum lifetime of a join token.
 const MAX_TOKEN_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
-pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
-    let validity = parse_duration(text)?;
-    if validity < Duration::from_secs(1) || validity > MAX_TOKEN_TTL {
+pub(super) fn parse_ttl(text: &str) -> Result<Duration, String> {
+    let ttl = parse_duration(text)?;
+    if ttl < Duration::from_secs(1) || ttl > MAX_TOKEN_TTL {
         return Err("the join token lifetime must be between 1s and 7d".to_owned());
     }
-    Ok(validity)
+    Ok(ttl)
 }
 
 /// Validates a `host:port` address. An IPv6 address must be in brackets.
@@ -74,13 +74,13 @@ pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) 
     }
     let unit = if arguments.no_systemd_enable { systemd::Enabled::skipped() } else { systemd::enable().await };
     let status = daemon_ready::until_initialized(invocation, deadline).await?;
-    let own = status.nodes.iter().find(|node| node.hostname == response.hostname);
-    let state = own.map(|node| node_state(node.status)).transpose()?;
-    let others =
+    let local_node = status.nodes.iter().find(|node| node.hostname == response.hostname);
+    let state = local_node.map(|node| node_state(node.status)).transpose()?;
+    let peers =
         status.nodes.iter().filter(|node| node.hostname != response.hostname && node.status() == NodeState::Ready);
-    let others = Vec::from_iter(others.map(|node| node.hostname.as_str()));
-    let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !others.is_empty();
-    let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
+    let peers = Vec::from_iter(peers.map(|node| node.hostname.as_str()));
+    let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !peers.is_empty();
+    let mesh_problem = if has_mesh { crate::wait::mesh::problem(&peers, invocation).await } else { None };
     if let Some(problem) = &mesh_problem {
         invocation.warn(&format!(
             "this node joined the cluster, but its containers cannot reach containers on other nodes: {problem}; \

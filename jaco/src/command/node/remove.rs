@@ -19,19 +19,19 @@ pub(super) async fn run(
     let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?.nodes;
     let request = NodeRemoveRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_remove(request, deadline).await?.hostname;
-    let (removed, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
+    let (removed, remaining): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
     if let [removed] = removed.as_slice() {
         // Do this before waiting, because the wait may fail if this client is connected to the removed node.
         invocation.replace_node_in_context(
             &removed.grpc_address,
-            others.into_iter().map(|node| node.grpc_address).collect(),
+            remaining.into_iter().map(|node| node.grpc_address).collect(),
         )?;
     }
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress))?;
     // Ignore a failed listing: this client may have been connected to the removed node, and the removal has succeeded.
-    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await {
-        warn_of_lost_data(&listed, &hostname, invocation);
+    if force && let Ok(listing) = client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await {
+        warn_of_lost_data(&listing, &hostname, invocation);
     }
     invocation.note(&format!(
         "{hostname} held a copy of the cluster's keys. If its disk may be compromised, replace the cluster CA: jaco \
@@ -40,10 +40,10 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn warn_of_lost_data(listed: &ListVolumesResponse, hostname: &str, invocation: &Invocation<'_>) {
+fn warn_of_lost_data(listing: &ListVolumesResponse, hostname: &str, invocation: &Invocation<'_>) {
     let remedies = [
-        (&listed.missing, "`jaco backup restore`, or `jaco volume restore`, `use` or `start-empty`"),
-        (&listed.paths, "`jaco volume use` or `start-empty`"),
+        (&listing.missing, "`jaco backup restore`, or `jaco volume restore`, `use` or `start-empty`"),
+        (&listing.paths, "`jaco volume use` or `start-empty`"),
     ];
     for (copies, commands) in remedies {
         for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {

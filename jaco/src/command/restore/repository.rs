@@ -13,7 +13,7 @@ use prost::Message;
 use super::run_jacod_with_input;
 use crate::command::NORMAL_TIMEOUT;
 use crate::command::backup::credentials::Login;
-use crate::command::backup::restore::call;
+use crate::command::backup::restore::request_restore;
 use crate::confirmation::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -56,31 +56,31 @@ pub(super) struct Arguments {
     yes: bool,
 }
 
-pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub(super) async fn run(arguments: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     invocation.reject_remote_flags()?;
-    let own = &all.from_repository;
-    let login = own.login.read()?.encode_to_vec();
-    let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
-    if has_unit && !own.dry_run {
+    let options = &arguments.from_repository;
+    let login = options.login.read()?.encode_to_vec();
+    let has_unit = !arguments.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
+    if has_unit && !options.dry_run {
         check_not_member(invocation).await?;
     }
-    let mut plan_words = words(all, own.at, true);
-    if !own.dry_run {
-        plan_words.push("--check-data-dir".into());
+    let mut plan_arguments = jacod_arguments(arguments, options.at, true);
+    if !options.dry_run {
+        plan_arguments.push("--check-data-dir".into());
         // The data directory's lock shows whether a daemon is using it. The daemon behind the socket may use a
         // different directory.
         let will_stop_daemon = has_unit && unit_may_run().await;
-        plan_words.extend((!will_stop_daemon).then(|| "--check-lock".into()));
+        plan_arguments.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }
     invocation.note("Reading the repository.");
-    let plan: ClusterPlan = run_jacod_with_input(plan_words, Some(&login)).await?;
-    if own.dry_run {
+    let plan: ClusterPlan = run_jacod_with_input(plan_arguments, Some(&login)).await?;
+    if options.dry_run {
         return invocation.printer().show(&plan);
     }
-    if !own.yes || invocation.shows_notes() {
+    if !options.yes || invocation.shows_notes() {
         write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
     }
-    if !own.yes {
+    if !options.yes {
         confirm("Restore?").await?;
     }
 
@@ -90,13 +90,14 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         systemctl(&["stop", SOCKET, UNIT]).await.map_err(systemd_error)?;
     }
     // Use the planned backup, even if a running cluster has created a newer one since.
-    let restored = run_jacod_with_input::<Restored>(words(all, Some(plan.ended_at_ms), false), Some(&login)).await;
+    let restored =
+        run_jacod_with_input::<Restored>(jacod_arguments(arguments, Some(plan.ended_at_ms), false), Some(&login)).await;
     if has_unit && restored.is_err() {
         // Ignore errors here, so that the restore error is the one reported.
         systemctl(&["start", SOCKET]).await.ok();
     }
     let restored = restored?;
-    let fetch = own
+    let fetch = options
         .at
         .map_or(FETCH_VOLUMES.to_owned(), |at| format!("{FETCH_VOLUMES} --at {}", crate::text::timestamp_seconds(at)));
     let mut result = RestoredCluster::new(restored, fetch);
@@ -104,14 +105,14 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         invocation.note(&systemd::enable().await.text);
     }
     if has_unit && result.configured_hostname.is_none() {
-        let rest = async {
+        let remaining_steps = async {
             systemctl(&["start", UNIT]).await.map_err(systemd_error)?;
             let client = until_ready(invocation).await?;
-            if own.no_volumes {
+            if options.no_volumes {
                 return Ok(None);
             }
             let request = RestoreBackupRequest { at_ms: Some(plan.ended_at_ms), ..Default::default() };
-            call(&client, request, invocation).await.map(|done| Some(done.lines))
+            request_restore(&client, request, invocation).await.map(|done| Some(done.lines))
         };
         let with_hint = |error: UserError| UserError {
             message: format!(
@@ -120,22 +121,24 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
             ),
             ..error
         };
-        result.volumes = rest.await.map_err(with_hint)?;
+        result.volumes = remaining_steps.await.map_err(with_hint)?;
         result.is_started = true;
     }
     invocation.printer().show(&result)
 }
 
-fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<OsString> {
+fn jacod_arguments(arguments: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<OsString> {
     // Pass each flag and value as one argument, so that a value that starts with a hyphen is not parsed as a flag.
     let flag = |name: &str, value: &std::ffi::OsStr| [name.as_ref(), value].join("=".as_ref());
-    let mut words = vec!["restore-repository".into(), flag("--recovery-key-file", all.recovery_key_file.as_ref())];
-    words.extend(all.from_repository.repository.iter().map(|address| flag("--repository", address.as_ref())));
-    words.extend(all.name.iter().map(|name| flag("--name", name)));
-    words.extend(at_ms.map(|at_ms| format!("--at-ms={at_ms}").into()));
-    words.extend(all.old_nodes_are_off.then(|| "--old-nodes-are-off".into()));
-    words.extend(is_dry_run.then(|| "--dry-run".into()));
-    words
+    let mut jacod_arguments =
+        vec!["restore-repository".into(), flag("--recovery-key-file", arguments.recovery_key_file.as_ref())];
+    jacod_arguments
+        .extend(arguments.from_repository.repository.iter().map(|address| flag("--repository", address.as_ref())));
+    jacod_arguments.extend(arguments.name.iter().map(|name| flag("--name", name)));
+    jacod_arguments.extend(at_ms.map(|at_ms| format!("--at-ms={at_ms}").into()));
+    jacod_arguments.extend(arguments.old_nodes_are_off.then(|| "--old-nodes-are-off".into()));
+    jacod_arguments.extend(is_dry_run.then(|| "--dry-run".into()));
+    jacod_arguments
 }
 
 /// Returns whether the unit may have a process, which includes while it is starting or stopping.

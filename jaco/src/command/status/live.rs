@@ -17,14 +17,14 @@ pub(super) async fn watch(invocation: &Invocation<'_>, mut statuses: StatusStrea
     let connected = statuses.connection();
     // Read the first snapshot before taking over the terminal, so that an error is printed normally.
     let Some(first) = deadline.limit(statuses.next(None)).await else {
-        return Err(timed_out(deadline.length(), false).into());
+        return Err(timed_out(deadline.timeout(), false).into());
     };
     let first = Status::try_from(first?)?;
     print_remarks(invocation, &first.remarks);
     let (sender, states) = watch::channel(first);
     tokio::select! {
         result = follow(statuses, &sender, deadline) => result,
-        result = show(states, connected, invocation, text) => result,
+        result = show(states, connected, invocation, render) => result,
     }
 }
 
@@ -35,15 +35,15 @@ async fn follow(
     deadline: Deadline,
 ) -> Result<(), Failure> {
     loop {
-        let pulls = states.borrow().replicas.iter().any(|replica| replica.pull.is_some());
-        let Some(snapshot) = deadline.limit(statuses.next(pulls.then_some(REDRAW_INTERVAL))).await else {
-            return Err(timed_out(deadline.length(), statuses.is_connected()).into());
+        let is_pulling = states.borrow().replicas.iter().any(|replica| replica.pull.is_some());
+        let Some(snapshot) = deadline.limit(statuses.next(is_pulling.then_some(REDRAW_INTERVAL))).await else {
+            return Err(timed_out(deadline.timeout(), statuses.is_connected()).into());
         };
         states.send_replace(Status::try_from(snapshot?)?);
     }
 }
 
-fn text(status: &Status, filter: &str, screen: &Screen) -> String {
+fn render(status: &Status, filter: &str, screen: &Screen) -> String {
     if filter.is_empty() {
         return status.problems_first(screen);
     }

@@ -19,7 +19,7 @@ pub(super) struct Gate {
     /// The code of the current, unused login link.
     code: String,
     /// Hashes of the session cookies, so that comparison timing leaks nothing.
-    logins: BTreeSet<[u8; 32]>,
+    session_hashes: BTreeSet<[u8; 32]>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +51,11 @@ pub(super) fn redirect_page(address: &str) -> String {
 
 impl Gate {
     pub(super) fn new() -> Gate {
-        Gate { host: format!("{:016x}.localhost", rand::random::<u64>()), code: new_secret(), logins: BTreeSet::new() }
+        Gate {
+            host: format!("{:016x}.localhost", rand::random::<u64>()),
+            code: new_secret(),
+            session_hashes: BTreeSet::new(),
+        }
     }
 
     /// Returns the login link, which fits in 80 columns.
@@ -71,14 +75,15 @@ impl Gate {
         }
         let is_link = request.uri.path() == "/login";
         if is_link && request.uri.query().map(hash) == Some(hash(&self.code)) {
-            let login = new_secret();
-            self.logins.insert(hash(&login));
+            let session = new_secret();
+            self.session_hashes.insert(hash(&session));
             self.code = new_secret();
-            return Decision::LogIn(format!("{COOKIE}={login}; Path=/; HttpOnly; SameSite=Strict"));
+            return Decision::LogIn(format!("{COOKIE}={session}; Path=/; HttpOnly; SameSite=Strict"));
         }
         let cookies =
             text(header::COOKIE).unwrap_or_default().split(';').filter_map(|cookie| cookie.trim().split_once('='));
-        if !cookies.filter(|(name, _)| *name == COOKIE).any(|(_, login)| self.logins.contains(&hash(login))) {
+        if !cookies.filter(|(name, _)| *name == COOKIE).any(|(_, session)| self.session_hashes.contains(&hash(session)))
+        {
             let advice = "This browser is not logged in. Each link works only once, so use the latest one that \
                           `jaco ui` printed.";
             return Decision::Reject(StatusCode::UNAUTHORIZED, advice);
@@ -117,7 +122,7 @@ mod tests {
     #[test]
     fn a_request_needs_the_host_and_the_cookie_and_a_change_the_origin_too() {
         let mut gate = Gate::new();
-        gate.logins.insert(hash("good"));
+        gate.session_hashes.insert(hash("good"));
         let host = format!("{}:80", gate.host);
         let (own, other_port, rebound) =
             (format!("http://{host}"), format!("http://{host}0"), format!("{}.test", gate.host));

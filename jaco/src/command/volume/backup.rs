@@ -14,7 +14,7 @@ use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, MAX_FREEZE, UserError};
 
 use super::selector::VolumeSelector;
-use super::{find_for, print_result};
+use super::{find_copy, print_result};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::text::parse_duration;
@@ -66,7 +66,7 @@ pub fn parse_limit(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(
     Arguments { volume, file, freeze }: &Arguments,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let is_piped = file == Path::new("-");
@@ -74,7 +74,7 @@ pub(super) async fn run(
         return Err(UserError::new(ErrorCode::Usage, "cannot write an archive to a terminal; specify a file").into());
     }
     let partial = (!is_piped).then(|| create_temp_file(file)).transpose()?;
-    let volume = find_for(volume, listed, VolumeCommand::Backup, invocation)?;
+    let volume = find_copy(volume, listing, VolumeCommand::Backup, invocation)?;
     let mut transfer = match freeze.limit() {
         Some(limit) => Transfer::of_frozen(client, &[volume], limit, invocation).await?,
         None => Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?,

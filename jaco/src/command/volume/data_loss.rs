@@ -4,7 +4,7 @@ use jaco_proto::v1::{ListVolumesResponse, Volume};
 
 use crate::view::volume::{diverged_note, name};
 
-pub(super) fn removal_warning(volume: &Volume, listed: &ListVolumesResponse) -> String {
+pub(super) fn removal_warning(volume: &Volume, listing: &ListVolumesResponse) -> String {
     let (name, host) = (name(volume), &volume.host);
     if let Some(note) = diverged_note(volume) {
         return format!("this deletes a diverged copy: {note}");
@@ -18,7 +18,7 @@ pub(super) fn removal_warning(volume: &Volume, listed: &ListVolumesResponse) -> 
             && !other.services.is_empty()
             && !other.is_scaled_down
     };
-    let what = match listed.volumes.iter().find(is_other_in_use) {
+    let description = match listing.volumes.iter().find(is_other_in_use) {
         _ if volume.is_scaled_down => {
             "including everything that a replica wrote to it before the service was scaled down".to_owned()
         }
@@ -33,7 +33,7 @@ pub(super) fn removal_warning(volume: &Volume, listed: &ListVolumesResponse) -> 
         None => "and no other copy of it is in use".to_owned(),
     };
     format!(
-        "this deletes {name} on {host}, {what}. To back it up first, run `jaco volume backup {name} FILE --node \
+        "this deletes {name} on {host}, {description}. To back it up first, run `jaco volume backup {name} FILE --node \
          {host}`"
     )
 }
@@ -60,7 +60,7 @@ mod tests {
             ..Default::default()
         };
         let used = Volume { services: vec!["db".into()], ..on("a") };
-        let listed = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
+        let listing = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
         let older = Volume { is_older: true, ..on("b") };
         for (volume, expected) in [
             (Volume { is_scaled_down: true, ..used.clone() }, "wrote to it before the service was scaled down"),
@@ -77,7 +77,7 @@ mod tests {
             (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),
             (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore replaced"),
         ] {
-            let warning = removal_warning(&volume, &listed);
+            let warning = removal_warning(&volume, &listing);
             assert!(warning.contains(expected), "{warning}");
         }
     }

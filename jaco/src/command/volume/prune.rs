@@ -23,25 +23,25 @@ pub struct Arguments {
 
 /// Returns the volumes to prune. Never includes named volumes, files, diverged copies, or a copy that could replace a
 /// replica's missing copy.
-fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
+fn prunable<'a>(listing: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
     let may_replace_missing = |volume: &Volume| {
-        let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
-        missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
+        let mut missing_in_use = listing.missing.iter().filter(|missing| !missing.services.is_empty());
+        missing_in_use.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
     // The valid copy may be on an unresponsive node, and may no longer exist there.
     let is_unconfirmed = |volume: &Volume| {
         let is_valid_copy = |other: &Volume| {
             !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
         };
-        !listed.unanswered.is_empty() && !listed.volumes.iter().any(is_valid_copy)
+        !listing.unanswered.is_empty() && !listing.volumes.iter().any(is_valid_copy)
     };
-    let unused = listed
+    let unused = listing
         .volumes
         .iter()
         .filter(|volume| volume.is_anonymous && volume.services.is_empty() && volume.divergence.is_none());
     let is_selected = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
     unused
-        .chain(&listed.replaced)
+        .chain(&listing.replaced)
         .filter(|volume| !may_replace_missing(volume) && !is_unconfirmed(volume))
         .filter(is_selected)
         .collect()
@@ -50,10 +50,10 @@ fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Ve
 pub(super) async fn run(
     arguments: &Arguments,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let volumes = prunable(listed, arguments.deployment.as_deref());
+    let volumes = prunable(listing, arguments.deployment.as_deref());
     if arguments.dry_run {
         return invocation.printer().show(&pruned(&volumes, true));
     }
@@ -89,7 +89,7 @@ mod tests {
             services: Vec::from_iter(is_used.then(|| "db".to_owned())),
             ..Default::default()
         };
-        let listed = ListVolumesResponse {
+        let listing = ListVolumesResponse {
             volumes: vec![
                 volume("named", false, false),
                 volume("used", true, true),
@@ -101,7 +101,7 @@ mod tests {
             replaced: vec![volume("replaced", false, false), volume("lost", false, false)],
             ..Default::default()
         };
-        assert_eq!(Vec::from_iter(prunable(&listed, None).iter().map(|volume| &volume.source)), ["left", "replaced"]);
-        assert!(prunable(&listed, Some("blog")).is_empty());
+        assert_eq!(Vec::from_iter(prunable(&listing, None).iter().map(|volume| &volume.source)), ["left", "replaced"]);
+        assert!(prunable(&listing, Some("blog")).is_empty());
     }
 }

@@ -12,7 +12,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::backup::back_up;
 use super::selector::{Replacement, VolumeSelector};
-use super::{NORMAL_TIMEOUT, find_for, print_result};
+use super::{NORMAL_TIMEOUT, find_copy, print_result};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::transfer::{Transfer, VolumeCommand, local_error};
@@ -41,13 +41,13 @@ pub struct Arguments {
 pub(super) async fn run(
     arguments: &Arguments,
     client: &Client,
-    listed: &ListVolumesResponse,
+    listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let restore = Restore { arguments, client, listed, invocation };
+    let restore = Restore { arguments, client, listing, invocation };
     let Some(file) = &arguments.file else { return restore.undo().await };
     let archive = open(file)?;
-    if let Some(volume) = arguments.volume.not_yet_created(listed)? {
+    if let Some(volume) = arguments.volume.not_yet_created(listing)? {
         restore.create(&volume, archive).await?;
         return print_result(
             format!("Created {} on {}.", name(&volume), volume.host),
@@ -56,8 +56,8 @@ pub(super) async fn run(
             invocation,
         );
     }
-    if let Some(volume) = arguments.volume.for_first_apply(listed)
-        && !exists(client, &volume.deployment, invocation).await?
+    if let Some(volume) = arguments.volume.for_first_apply(listing)
+        && !deployment_exists(client, &volume.deployment, invocation).await?
     {
         restore.create(&volume, archive).await?;
         let Volume { deployment, source, host, .. } = &volume;
@@ -67,8 +67,8 @@ pub(super) async fn run(
         );
         return print_result(text, &name(&volume), host, invocation);
     }
-    match arguments.volume.replacement_for_missing(listed, arguments.instead_of.as_deref())? {
-        Some(successor) => restore.replace_missing(successor, archive).await,
+    match arguments.volume.replacement_for_missing(listing, arguments.instead_of.as_deref())? {
+        Some(replacement) => restore.replace_missing(replacement, archive).await,
         None => restore.replace_content(archive).await,
     }
 }
@@ -84,15 +84,15 @@ struct Restore<'a> {
     arguments: &'a Arguments,
     client: &'a Client,
     /// The volumes before the restore.
-    listed: &'a ListVolumesResponse,
+    listing: &'a ListVolumesResponse,
     invocation: &'a Invocation<'a>,
 }
 
 impl Restore<'_> {
     /// Restores the content that the last restore replaced.
     async fn undo(&self) -> Result<(), Failure> {
-        let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
-        let replaced = last_replaced(self.listed, volume)?;
+        let volume = find_copy(&self.arguments.volume, self.listing, self.command(), self.invocation)?;
+        let replaced = last_replaced(self.listing, volume)?;
         let dir = tempfile::tempdir().map_err(local_error)?;
         let file = dir.path().join("replaced.tar.gz");
         back_up(self.client, replaced, &file, self.invocation).await?;
@@ -109,12 +109,12 @@ impl Restore<'_> {
 
     /// Overwrites an existing copy.
     async fn replace_content(&self, archive: Archive) -> Result<(), Failure> {
-        let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
+        let volume = find_copy(&self.arguments.volume, self.listing, self.command(), self.invocation)?;
         self.send(volume, archive).await?;
-        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
+        let new_listing = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         let name = name(volume);
         let mut text = format!("Restored {name} on {}.", volume.host);
-        let is_old_content_kept = last_replaced(&now, volume).ok() != last_replaced(self.listed, volume).ok();
+        let is_old_content_kept = last_replaced(&new_listing, volume).ok() != last_replaced(self.listing, volume).ok();
         if is_old_content_kept {
             text += &format!(
                 "\nThe previous content is kept for 7 days. To bring it back:\n  jaco volume restore {name} --undo"
@@ -131,8 +131,8 @@ impl Restore<'_> {
         self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
         // Restoring a copy on the node where it was missing is enough. A replacement on any other node must be selected
         // explicitly.
-        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
-        if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
+        let new_listing = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
+        if new_listing.missing.iter().any(|copy| copy.engine_name == missing.engine_name && copy.host == missing.host) {
             let request = ChooseCopyRequest {
                 engine_name: missing.engine_name.clone(),
                 take: host.to_owned(),
@@ -154,9 +154,9 @@ impl Restore<'_> {
     }
 }
 
-async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) -> Result<bool, UserError> {
-    let all = client.get_deployments(GetDeploymentsRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
-    Ok(all.deployments.iter().any(|found| found.name == deployment))
+async fn deployment_exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) -> Result<bool, UserError> {
+    let response = client.get_deployments(GetDeploymentsRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    Ok(response.deployments.iter().any(|found| found.name == deployment))
 }
 
 /// Marks a newly created volume as the valid copy. Without this, services that only read the volume would not move to
@@ -178,10 +178,10 @@ async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
         Err(rejection) => rejection,
     };
     // The rejection is harmless if the scheduler has already assigned the volume to a replica.
-    let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    let new_listing = client.volume_list(ListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
     let is_created =
         |copy: &&Volume| copy.engine_name == volume.engine_name && copy.host.eq_ignore_ascii_case(&volume.host);
-    if now.volumes.iter().find(is_created).is_some_and(|copy| !copy.services.is_empty()) {
+    if new_listing.volumes.iter().find(is_created).is_some_and(|copy| !copy.services.is_empty()) {
         Ok(())
     } else {
         Err(rejection)
@@ -189,10 +189,10 @@ async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
 }
 
 /// Returns the content that the last restore of a copy replaced.
-fn last_replaced<'a>(listed: &'a ListVolumesResponse, volume: &Volume) -> Result<&'a Volume, UserError> {
-    let of_volume =
+fn last_replaced<'a>(listing: &'a ListVolumesResponse, volume: &Volume) -> Result<&'a Volume, UserError> {
+    let is_same_copy =
         |old: &&Volume| (&old.deployment, &old.source, &old.host) == (&volume.deployment, &volume.source, &volume.host);
-    listed.replaced.iter().filter(of_volume).max_by_key(|old| old.replaced_at_ms).ok_or_else(|| {
+    listing.replaced.iter().filter(is_same_copy).max_by_key(|old| old.replaced_at_ms).ok_or_else(|| {
         let text = format!(
             "nothing to undo: {} has no data of {} from before a restore; see `jaco volume list`",
             volume.host,

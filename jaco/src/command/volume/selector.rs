@@ -37,94 +37,94 @@ fn hosts(copies: &[&Volume]) -> String {
 
 impl VolumeSelector {
     /// Returns the volume's copies on all nodes.
-    fn copies<'a>(&self, all: impl Iterator<Item = &'a Volume> + Clone) -> Vec<&'a Volume> {
+    fn copies<'a>(&self, listing: impl Iterator<Item = &'a Volume> + Clone) -> Vec<&'a Volume> {
         let given = &self.volume;
-        let wanted = if all.clone().any(|volume| name(volume) == *given) {
+        let wanted = if listing.clone().any(|volume| name(volume) == *given) {
             given.clone()
         } else {
             given.replacen('/', "/./", 1)
         };
-        all.filter(|volume| name(volume) == wanted || volume.engine_name == *given).collect()
+        listing.filter(|volume| name(volume) == wanted || volume.engine_name == *given).collect()
     }
 
     fn not_found(&self) -> UserError {
-        let place = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+        let location = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         let advice = if self.volume.starts_with('/') {
             "only `use` and `start-empty` accept a host path, and only after a service has written to it"
         } else {
             "run `jaco volume list` to list volumes"
         };
-        let text = format!("volume {} not found{place}; {advice}", self.volume);
+        let text = format!("volume {} not found{location}; {advice}", self.volume);
         UserError::new(ErrorCode::VolumeNotFound, text)
     }
 
     /// Returns the single copy that matches the name and the node.
-    pub(super) fn find<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
-        self.only(&self.candidates(all))
+    pub(super) fn find<'a>(&self, listing: &'a [Volume]) -> Result<&'a Volume, UserError> {
+        self.single(&self.candidates(listing))
     }
 
     /// Like [`Self::find`], but prefers the copy in use over copies that a move left behind. An outdated copy requires
     /// `--node`.
-    pub(super) fn find_preferring_used<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
-        let mut found = self.candidates(all);
-        if found.iter().any(|volume| !volume.services.is_empty()) {
-            found.retain(|volume| !volume.services.is_empty());
+    pub(super) fn find_preferring_used<'a>(&self, listing: &'a [Volume]) -> Result<&'a Volume, UserError> {
+        let mut matching = self.candidates(listing);
+        if matching.iter().any(|volume| !volume.services.is_empty()) {
+            matching.retain(|volume| !volume.services.is_empty());
         }
-        let only = self.only(&found)?;
-        if only.is_older && self.node.is_none() {
+        let single = self.single(&matching)?;
+        if single.is_older && self.node.is_none() {
             let text =
-                format!("only an outdated copy of {} exists; pass `--node {}` to select it", self.volume, only.host);
+                format!("only an outdated copy of {} exists; pass `--node {}` to select it", self.volume, single.host);
             return Err(UserError::new(ErrorCode::Usage, text));
         }
-        Ok(only)
+        Ok(single)
     }
 
     /// Like [`Self::find`], but searches only the diverged, outdated and unused copies.
-    pub(super) fn find_superseded<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
+    pub(super) fn find_superseded<'a>(&self, listing: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
-        if let Some(host) = all.unanswered.keys().find(is_named) {
+        if let Some(host) = listing.unanswered.keys().find(is_named) {
             let text = format!("{host} is not responding; run `jaco volume open` again when the node is back");
             return Err(UserError::new(ErrorCode::Unreachable, text));
         }
-        let found = self.candidates(&all.volumes);
+        let matching = self.candidates(&listing.volumes);
         let superseded =
-            Vec::from_iter(found.iter().copied().filter(|volume| volume.is_older || volume.is_scaled_down));
-        if superseded.is_empty() && !found.is_empty() {
+            Vec::from_iter(matching.iter().copied().filter(|volume| volume.is_older || volume.is_scaled_down));
+        if superseded.is_empty() && !matching.is_empty() {
             let text = format!(
                 "{} has no diverged, outdated or unused copy on {}; see `jaco volume list`",
                 self.volume,
-                hosts(&found)
+                hosts(&matching)
             );
             return Err(UserError::new(ErrorCode::VolumeNotFound, text));
         }
-        self.only(&superseded)
+        self.single(&superseded)
     }
 
-    fn candidates<'a>(&self, all: &'a [Volume]) -> Vec<&'a Volume> {
-        let mut found = self.copies(all.iter());
-        found.retain(|volume| is_on(volume, self.node.as_deref()));
-        found
+    fn candidates<'a>(&self, listing: &'a [Volume]) -> Vec<&'a Volume> {
+        let mut matching = self.copies(listing.iter());
+        matching.retain(|volume| is_on(volume, self.node.as_deref()));
+        matching
     }
 
-    fn only<'a>(&self, found: &[&'a Volume]) -> Result<&'a Volume, UserError> {
+    fn single<'a>(&self, matching: &[&'a Volume]) -> Result<&'a Volume, UserError> {
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
-        match found[..] {
-            [only] => Ok(only),
+        match matching[..] {
+            [single] => Ok(single),
             [] => Err(self.not_found()),
-            [first, ..] if found.iter().all(|volume| volume.host == first.host) => {
-                let names = Vec::from_iter(found.iter().map(|volume| volume.engine_name.as_str())).join(", ");
+            [first, ..] if matching.iter().all(|volume| volume.host == first.host) => {
+                let names = Vec::from_iter(matching.iter().map(|volume| volume.engine_name.as_str())).join(", ");
                 usage(format!(
                     "{} has several copies of {}; specify one of these names instead: {names}",
                     first.host, self.volume
                 ))
             }
-            _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(found))),
+            _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(matching))),
         }
     }
 
     /// Returns the error for a command that needs an existing copy, if a matching copy is missing.
-    pub(super) fn missing_error(&self, all: &ListVolumesResponse) -> Option<UserError> {
-        let copy = self.copies(all.missing.iter()).into_iter().find(|copy| is_on(copy, self.node.as_deref()))?;
+    pub(super) fn missing_error(&self, listing: &ListVolumesResponse) -> Option<UserError> {
+        let copy = self.copies(listing.missing.iter()).into_iter().find(|copy| is_on(copy, self.node.as_deref()))?;
         let text = format!(
             "{} on {} is missing, or its node is down; replace that copy with `jaco volume restore` or `use`, or \
              abandon it with `start-empty`",
@@ -135,41 +135,41 @@ impl VolumeSelector {
     }
 
     /// Returns any copy of the volume, even a missing one.
-    pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
-        self.copies(all.missing.iter().chain(&all.volumes).chain(&all.paths))
+    pub(super) fn any_copy<'a>(&self, listing: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
+        self.copies(listing.missing.iter().chain(&listing.volumes).chain(&listing.paths))
             .first()
             .copied()
             .ok_or_else(|| self.not_found())
     }
 
     /// Returns the copy that `volume use` selects. A host path can exist on any node.
-    pub(super) fn copy_to_use(&self, all: &ListVolumesResponse) -> Result<Volume, UserError> {
-        if let Some(known) = self.copies(all.paths.iter()).pop() {
+    pub(super) fn copy_to_use(&self, listing: &ListVolumesResponse) -> Result<Volume, UserError> {
+        if let Some(known) = self.copies(listing.paths.iter()).pop() {
             let text = format!("use --node to specify the node that has the data in {}", self.volume);
             let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::Usage, text))?;
             return Ok(Volume { host, ..known.clone() });
         }
-        let error = match self.find(&all.volumes) {
-            Ok(only) => return Ok(only.clone()),
+        let error = match self.find(&listing.volumes) {
+            Ok(single) => return Ok(single.clone()),
             Err(error) => error,
         };
         // Several copies of an anonymous volume can be on one node. In that case, the user must mean the unused copy.
-        let unused = Vec::from_iter(all.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
+        let unused = Vec::from_iter(listing.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
         if self.node.is_some()
-            && let Ok(only) = self.find(&unused)
+            && let Ok(single) = self.find(&unused)
         {
-            return Ok(only.clone());
+            return Ok(single.clone());
         }
         Err(error)
     }
 
     /// Returns the volume that a first apply would mount on the given node, if the cluster has no volume with that
     /// name.
-    pub(super) fn for_first_apply(&self, all: &ListVolumesResponse) -> Option<Volume> {
+    pub(super) fn for_first_apply(&self, listing: &ListVolumesResponse) -> Option<Volume> {
         let (deployment, key) = self.volume.split_once('/')?;
         let deployment = DeploymentName::new(deployment).ok()?;
         let key = VolumeName::new(key).ok()?;
-        let is_known = !self.copies(all.missing.iter().chain(&all.volumes)).is_empty();
+        let is_known = !self.copies(listing.missing.iter().chain(&listing.volumes)).is_empty();
         if is_known {
             return None;
         }
@@ -183,8 +183,8 @@ impl VolumeSelector {
     }
 
     /// Returns the volume on the given node, if a service mounts it and no node has created it yet.
-    pub(super) fn not_yet_created(&self, all: &ListVolumesResponse) -> Result<Option<Volume>, UserError> {
-        let Some(volume) = self.copies(all.not_made.iter()).pop() else { return Ok(None) };
+    pub(super) fn not_yet_created(&self, listing: &ListVolumesResponse) -> Result<Option<Volume>, UserError> {
+        let Some(volume) = self.copies(listing.not_made.iter()).pop() else { return Ok(None) };
         let text = format!("{} does not exist on any node yet; use --node to specify where to create it", self.volume);
         let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
         Ok(Some(Volume { host, ..volume.clone() }))
@@ -194,19 +194,19 @@ impl VolumeSelector {
     /// copy.
     pub(super) fn replacement_for_missing<'a>(
         &'a self,
-        all: &'a ListVolumesResponse,
+        listing: &'a ListVolumesResponse,
         instead_of: Option<&str>,
     ) -> Result<Option<Replacement<'a>>, UserError> {
         let node = self.node.as_deref();
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
         // Copies created by different deployments have different names.
-        let named = self.copies(all.missing.iter().chain(&all.volumes));
-        let is_selected = |volume: &&Volume| named.iter().any(|copy| copy.engine_name == volume.engine_name);
+        let same_name = self.copies(listing.missing.iter().chain(&listing.volumes));
+        let is_selected = |volume: &&Volume| same_name.iter().any(|copy| copy.engine_name == volume.engine_name);
         let [mut missing, present] =
-            [&all.missing, &all.volumes].map(|copies| Vec::from_iter(copies.iter().filter(is_selected)));
-        let names_copy_in_use =
+            [&listing.missing, &listing.volumes].map(|copies| Vec::from_iter(copies.iter().filter(is_selected)));
+        let selects_copy_in_use =
             node.is_some() && present.iter().any(|volume| is_on(volume, node) && !volume.services.is_empty());
-        if instead_of.is_none() && (missing.is_empty() || names_copy_in_use) {
+        if instead_of.is_none() && (missing.is_empty() || selects_copy_in_use) {
             return Ok(None);
         }
         if instead_of.is_some() {
@@ -220,10 +220,10 @@ impl VolumeSelector {
                 "{} is not missing on the node given with --instead-of; see `jaco volume list`",
                 self.volume
             )),
-            _ if names_copy_in_use => {
+            _ if selects_copy_in_use => {
                 usage("the node given with --node stores the data of another replica; choose another node".to_owned())
             }
-            ([only], Some(node)) => Ok(Some(Replacement { missing: only, host: node })),
+            ([single], Some(node)) => Ok(Some(Replacement { missing: single, host: node })),
             (_, None) => usage(format!(
                 "{} is missing on {}; use --node to specify the node for the new copy",
                 self.volume,
@@ -261,12 +261,12 @@ mod tests {
     #[test]
     fn a_restore_replaces_a_missing_copy_only_when_it_is_clear_which_and_where() {
         let volumes = vec![copy("live", true), copy("left", false)];
-        let all =
+        let listing =
             ListVolumesResponse { volumes, missing: vec![copy("a", true), copy("b", true)], ..Default::default() };
         let replaced = |node, instead_of| {
             let choice = choice(node);
-            let found = choice.replacement_for_missing(&all, instead_of).map_err(|error| error.code)?;
-            Ok(found.map(|Replacement { missing, host }| format!("{} on {host}", missing.host)))
+            let matching = choice.replacement_for_missing(&listing, instead_of).map_err(|error| error.code)?;
+            Ok(matching.map(|Replacement { missing, host }| format!("{} on {host}", missing.host)))
         };
         assert_eq!(replaced(Some("live"), None), Ok(None));
         assert_eq!(replaced(Some("b"), None), Ok(Some("b on b".to_owned())));
@@ -287,34 +287,37 @@ mod tests {
 
     #[test]
     fn outdated_copy_is_not_backed_up_instead_of_a_missing_one() {
-        let all = [copy("left", false)];
-        assert_eq!(choice(None).find_preferring_used(&all).unwrap_err().code, ErrorCode::Usage);
-        assert!(choice(Some("left")).find_preferring_used(&all).is_ok());
+        let listing = [copy("left", false)];
+        assert_eq!(choice(None).find_preferring_used(&listing).unwrap_err().code, ErrorCode::Usage);
+        assert!(choice(Some("left")).find_preferring_used(&listing).is_ok());
     }
 
     #[test]
     fn of_several_copies_the_one_in_use_is_taken_only_where_it_is_preferred() {
-        let all = [copy("left", false), copy("live", true)];
-        assert_eq!(choice(None).find_preferring_used(&all).unwrap().host, "live");
-        assert_eq!(choice(None).find(&all).unwrap_err().message, "shop/data is on left, live; choose one with --node");
-        assert_eq!(choice(Some("left")).find(&all).unwrap().host, "left");
+        let listing = [copy("left", false), copy("live", true)];
+        assert_eq!(choice(None).find_preferring_used(&listing).unwrap().host, "live");
+        assert_eq!(
+            choice(None).find(&listing).unwrap_err().message,
+            "shop/data is on left, live; choose one with --node"
+        );
+        assert_eq!(choice(Some("left")).find(&listing).unwrap().host, "left");
     }
 
     #[test]
     fn open_finds_unused_copies_and_reports_unresponsive_nodes() {
-        let all = ListVolumesResponse {
+        let listing = ListVolumesResponse {
             volumes: vec![copy("live", true), Volume { is_scaled_down: true, ..copy("unused", true) }],
             unanswered: [("down".to_owned(), String::new())].into(),
             ..Default::default()
         };
-        assert_eq!(choice(None).find_superseded(&all).unwrap().host, "unused");
-        assert_eq!(choice(Some("down")).find_superseded(&all).unwrap_err().code, ErrorCode::Unreachable);
+        assert_eq!(choice(None).find_superseded(&listing).unwrap().host, "unused");
+        assert_eq!(choice(Some("down")).find_superseded(&listing).unwrap_err().code, ErrorCode::Unreachable);
     }
 
     #[test]
     fn of_two_copies_on_the_named_node_the_unused_one_becomes_valid() {
-        let all = ListVolumesResponse { volumes: vec![copy("a", true), copy("a", false)], ..Default::default() };
-        assert_eq!(choice(Some("a")).copy_to_use(&all).unwrap(), copy("a", false));
-        assert_eq!(choice(None).copy_to_use(&all).unwrap_err().code, ErrorCode::Usage);
+        let listing = ListVolumesResponse { volumes: vec![copy("a", true), copy("a", false)], ..Default::default() };
+        assert_eq!(choice(Some("a")).copy_to_use(&listing).unwrap(), copy("a", false));
+        assert_eq!(choice(None).copy_to_use(&listing).unwrap_err().code, ErrorCode::Usage);
     }
 }

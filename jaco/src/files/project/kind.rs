@@ -20,7 +20,7 @@ pub(super) fn kind_of(path: &str) -> Result<Kind, UserError> {
     let text = match Disk::new(".").read(path) {
         Ok(text) => text,
         Err(ReadError::NotAFile) if Path::new(path).is_dir() => return Ok(Kind::Directory),
-        Err(ReadError::NotFound) => return Err(missing(path)),
+        Err(ReadError::NotFound) => return Err(not_found_error(path)),
         Err(error) => return Err(invalid_path(&format!("{}: {error}", quote(path)), path)),
     };
     if text.starts_with(b"apiVersion:") || text.windows(12).any(|part| part == b"\napiVersion:") {
@@ -45,7 +45,7 @@ fn kind_by_content(path: &str, text: &[u8]) -> Kind {
     }
 }
 
-fn missing(path: &str) -> UserError {
+fn not_found_error(path: &str) -> UserError {
     let reason = if path == "-" {
         "reading from standard input is not supported; write the text to a file first".to_owned()
     } else if path.contains("://") {

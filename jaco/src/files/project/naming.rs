@@ -20,18 +20,18 @@ pub(super) fn name_in_files(
     // The final value of the project name variable is not known yet.
     let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
     let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
-    let Ok(read) = read_project(files, &request) else {
-        return Ok(match request.reading {
+    let Ok(project) = read_project(files, &request) else {
+        return Ok(match request.parsing_mode {
             ParsingMode::Earlier => name_from_directory(&directory).ok(),
             ParsingMode::Compose => None,
         });
     };
-    if request.reading == ParsingMode::Compose {
+    if request.parsing_mode == ParsingMode::Compose {
         // A value passed with `-e` only locates the Compose data. It does not name the deployment, because the next
         // apply may omit it.
         let persistent = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
         if let Some(name) =
-            persistent.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
+            persistent.as_ref().unwrap_or(&project).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
         {
             let rejection =
                 |error| invalid_path(&format!("{PROJECT_VARIABLE} is not a valid deployment name: {error}"), ".env");
@@ -39,12 +39,12 @@ pub(super) fn name_in_files(
             return DeploymentName::new(name.as_str()).map(|name| Some(name.to_string())).map_err(rejection);
         }
     }
-    if let Some(name) = read.compose.get("name").filter(|name| !name.is_null()) {
+    if let Some(name) = project.compose.get("name").filter(|name| !name.is_null()) {
         return checked_name(name).map(Some);
     }
-    let name = match request.reading {
-        ParsingMode::Compose => typed_name(request.current_dir.as_deref(), &read.directory)
-            .map_or_else(|| name_from_directory(&read.directory), Ok)?,
+    let name = match request.parsing_mode {
+        ParsingMode::Compose => name_from_logical_path(request.current_dir.as_deref(), &project.directory)
+            .map_or_else(|| name_from_directory(&project.directory), Ok)?,
         ParsingMode::Earlier => name_from_directory(&directory)?,
     };
     notes.push(format!(
@@ -54,16 +54,16 @@ pub(super) fn name_in_files(
 }
 
 /// Derives the name from the directory as the user typed it, without resolving symlinks.
-fn typed_name(current: Option<&str>, directory: &str) -> Option<String> {
-    let typed = Path::new(current?).join(directory);
-    Some(normalized(&typed.file_name()?.to_string_lossy())).filter(|name| !name.is_empty())
+fn name_from_logical_path(current: Option<&str>, directory: &str) -> Option<String> {
+    let logical = Path::new(current?).join(directory);
+    Some(normalized(&logical.file_name()?.to_string_lossy())).filter(|name| !name.is_empty())
 }
 
 /// Validates the `name` of a compose file.
 fn checked_name(name: &Node) -> Result<String, UserError> {
     let accepted = DeploymentName::new(name.as_str().unwrap_or_default()).map_err(|error| {
-        let place = format!("{}:{}:{}", name.at.file, name.at.line, name.at.column);
-        invalid_path(&format!("{place}: `name` is not a valid deployment name: {error}"), &name.at.file)
+        let location = format!("{}:{}:{}", name.at.file, name.at.line, name.at.column);
+        invalid_path(&format!("{location}: `name` is not a valid deployment name: {error}"), &name.at.file)
     })?;
     Ok(accepted.to_string())
 }

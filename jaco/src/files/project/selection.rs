@@ -37,7 +37,7 @@ pub struct Selection {
     #[arg(long)]
     pub shell_variables: bool,
     /// Parse the files as Docker Compose does (compose), or as earlier JACO versions did (earlier).
-    #[arg(long, value_name = "MODE", value_parser = parse_reading)]
+    #[arg(long, value_name = "MODE", value_parser = parse_mode)]
     pub reading: Option<ParsingMode>,
     /// Treat notes and warnings as errors.
     #[arg(long)]
@@ -53,7 +53,7 @@ pub struct Selection {
     pub allows_outside: bool,
 }
 
-fn parse_reading(word: &str) -> Result<ParsingMode, &'static str> {
+fn parse_mode(word: &str) -> Result<ParsingMode, &'static str> {
     ParsingMode::parse(word).ok_or("expected `compose` or `earlier`")
 }
 
@@ -82,7 +82,7 @@ impl Selection {
                 .iter()
                 .filter_map(|name| Some(((*name).to_owned(), shell::value(name, environment)?)))
                 .collect(),
-            reading: self.reading.unwrap_or_default(),
+            parsing_mode: self.reading.unwrap_or_default(),
             current_dir: current_directory(environment),
             is_preview: self.is_preview,
             ..ProjectRequest::default()
@@ -119,7 +119,8 @@ impl Selection {
 /// Returns the current directory as the shell reports it, without resolving symlinks.
 fn current_directory(environment: Environment<'_>) -> Option<String> {
     let real = std::env::current_dir().ok()?;
-    let typed = environment("PWD")
-        .filter(|typed| typed.starts_with('/') && Path::new(typed).canonicalize().is_ok_and(|target| target == real));
-    typed.or_else(|| real.to_str().map(str::to_owned))
+    let logical = environment("PWD").filter(|logical| {
+        logical.starts_with('/') && Path::new(logical).canonicalize().is_ok_and(|target| target == real)
+    });
+    logical.or_else(|| real.to_str().map(str::to_owned))
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::daemon::parts::Base;
 use crate::metrics::CommitLatency;
-use crate::node_record::own_record;
+use crate::node_record::local_node_record;
 use crate::other_nodes::OtherDaemons;
 use crate::trust::Trust;
 
@@ -22,16 +22,16 @@ use crate::trust::Trust;
 pub(super) struct Membership {
     pub(super) trust: Trust,
     /// Connects to other nodes.
-    pub(super) dialer: NodeClient,
+    pub(super) node_client: NodeClient,
     /// Decrypts the cluster's secrets with this node's key.
-    pub(super) sealing: Encryption,
+    pub(super) encryption: Encryption,
 }
 
 impl Membership {
     pub(super) fn new(node: NodeId, trust: Trust) -> anyhow::Result<Membership> {
-        let dialer = NodeClient::new(trust.connector()?);
-        let sealing = Encryption::new(node, trust.seal_key.clone());
-        Ok(Membership { trust, dialer, sealing })
+        let node_client = NodeClient::new(trust.connector()?);
+        let encryption = Encryption::new(node, trust.seal_key.clone());
+        Ok(Membership { trust, node_client, encryption })
     }
 }
 
@@ -46,14 +46,14 @@ pub(super) async fn open(
     let mut options = store_options(&config, node, &clock, commits);
     let replicated_store = match membership {
         None => ReplicatedStore::open(options).await?,
-        Some(Membership { trust, dialer, .. }) => {
-            options.transport = Arc::new(PeerTransport(dialer.clone()));
+        Some(Membership { trust, node_client, .. }) => {
+            options.transport = Arc::new(PeerTransport(node_client.clone()));
             ReplicatedStore::open_joined(options, &trust.record).await?
         }
     };
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     if let Some(membership) = membership {
-        expect_keys(&membership.dialer, &store);
+        pin_node_keys(&membership.node_client, &store);
     }
     Ok(Base {
         config,
@@ -62,7 +62,7 @@ pub(super) async fn open(
         replicated_store,
         proxies: crate::proxies::from_environment(Arc::clone(&store)),
         store,
-        others: OtherDaemons(membership.map(|membership| membership.dialer.clone())),
+        peers: OtherDaemons(membership.map(|membership| membership.node_client.clone())),
         supervisor: Supervisor::new(),
         rebuild: CancellationToken::new(),
         removed: CancellationToken::new(),
@@ -70,11 +70,11 @@ pub(super) async fn open(
 }
 
 /// Makes calls to other nodes fail unless the node presents the key in its record.
-fn expect_keys(dialer: &NodeClient, store: &Arc<dyn Store>) {
+fn pin_node_keys(node_client: &NodeClient, store: &Arc<dyn Store>) {
     // Use a weak reference: the store owns the node client, so a strong one would keep the store alive after the cycle
     // ends.
     let store = Arc::downgrade(store);
-    dialer.expect_keys(move |node| {
+    node_client.pin_keys(move |node| {
         let view = store.upgrade()?.view();
         view.get::<Node>(&node.to_string()).map(|node| node.public_keys.clone()).filter(|keys| !keys.is_empty())
     });
@@ -83,10 +83,10 @@ fn expect_keys(dialer: &NodeClient, store: &Arc<dyn Store>) {
 fn store_options(config: &Config, node: NodeId, clock: &Arc<dyn Clock>, commits: &CommitLatency) -> StoreOptions {
     let mut options = StoreOptions::new(&config.data_dir, node);
     options.clock = Arc::clone(clock);
-    options.forwarded_writes = Arc::new(ClusterWrites);
+    options.write_authorizer = Arc::new(ClusterWrites);
     options.observer = Arc::new(commits.clone());
     options.feature_level = config.feature_level;
     options.limits.store_quota_bytes = config.store_quota;
-    options.address = own_record(config, node, 0).cluster_address;
+    options.address = local_node_record(config, node, 0).cluster_address;
     options
 }

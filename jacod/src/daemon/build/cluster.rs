@@ -22,8 +22,8 @@ pub(super) fn sandboxes(node: &NodeParts, membership: &Membership) -> io::Result
     let machine = Arc::new(LocalMachine {
         runtime: Arc::clone(&workload.runtime),
         discovery: Arc::clone(&workload.discovery),
-        specs: StoredSpecs { store: Arc::clone(&base.store), sealing: membership.sealing.clone() },
-        logs: Arc::clone(&data.own_logs),
+        specs: StoredSpecs { store: Arc::clone(&base.store), encryption: membership.encryption.clone() },
+        logs: Arc::clone(&data.local_logs),
         cluster_id: membership.trust.record.cluster_id.clone(),
         directory: std::path::absolute(base.config.data_dir.join("sandboxes"))?,
     });
@@ -31,9 +31,9 @@ pub(super) fn sandboxes(node: &NodeParts, membership: &Membership) -> io::Result
         node: base.node,
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
-        encryption: membership.sealing.clone(),
+        encryption: membership.encryption.clone(),
         machine,
-        peers: Arc::new(base.others.clone()),
+        peers: Arc::new(base.peers.clone()),
     }))
 }
 
@@ -43,29 +43,29 @@ pub(super) fn build(
     sandboxes: Sandboxes,
     detector: &Arc<ProblemDetector>,
 ) -> io::Result<ClusterParts> {
-    let Membership { trust, dialer, sealing } = membership;
+    let Membership { trust, node_client, encryption } = membership;
     let base = &node.base;
-    let enrolment = Enrollment::new(Arc::clone(&base.store), Arc::clone(&base.clock), sealing.clone())
+    let enrollment = Enrollment::new(Arc::clone(&base.store), Arc::clone(&base.clock), encryption.clone())
         .with_certificate_validity(base.config.certificate_validity);
     let alerts = Alerts::new(jaco_alerts::Parts {
         hostname: base.config.hostname.clone(),
         store: Arc::clone(&base.store),
-        encryption: sealing.clone(),
+        encryption: encryption.clone(),
         clock: Arc::clone(&base.clock),
         detector: Arc::clone(detector),
         notifier: Arc::new(NetworkNotifier(base.proxies.clone())),
     });
-    let backups = backups(node, sealing)?;
-    Ok(ClusterParts { trust, dialer, enrolment, sandboxes, alerts, backups })
+    let backups = backups(node, encryption)?;
+    Ok(ClusterParts { trust, node_client, enrollment, sandboxes, alerts, backups })
 }
 
-fn backups(node: &NodeParts, sealing: Encryption) -> io::Result<Backups> {
+fn backups(node: &NodeParts, encryption: Encryption) -> io::Result<Backups> {
     let NodeParts { base, data, workload, control_plane, .. } = node;
     let launcher = Arc::new(HelperContainers(Arc::clone(&workload.runtime)));
     let files = Arc::new(LocalFiles {
         blobs: Arc::clone(&data.blobs),
         images: Arc::clone(&data.images),
-        sealing: sealing.clone(),
+        encryption: encryption.clone(),
         hostname: base.config.hostname.to_string(),
     });
     Ok(Backups::new(jaco_backup::Parts {
@@ -73,11 +73,11 @@ fn backups(node: &NodeParts, sealing: Encryption) -> io::Result<Backups> {
         store: Arc::clone(&base.store),
         deployments: control_plane.deployments.clone(),
         volumes: workload.volumes.clone(),
-        restic: Arc::new(ResticBinary { launcher: launcher.clone(), tunnels: Some(Arc::new(base.others.clone())) }),
+        restic: Arc::new(ResticBinary { launcher: launcher.clone(), tunnels: Some(Arc::new(base.peers.clone())) }),
         launcher,
-        peers: Arc::new(base.others.clone()),
+        peers: Arc::new(base.peers.clone()),
         files,
-        sealing,
+        encryption,
         work_dir: std::path::absolute(base.config.data_dir.join("backup"))?,
     }))
 }

@@ -31,9 +31,9 @@ pub(super) fn start(process: &mut Process, node: NodeId, trust: Option<&Trust>) 
         ..socket_options(process, trust)?
     };
     let ingress = Ingress::start(options).map_err(|error| with_setting(error, &process.config))?;
-    for (scheme, kept) in [(Scheme::Http, &mut process.http), (Scheme::Https, &mut process.https)] {
-        *kept = ingress.listeners(scheme)?.into_iter().map(TcpListener::from).collect();
-        sockets::retain_http(scheme, kept);
+    for (scheme, retained) in [(Scheme::Http, &mut process.http), (Scheme::Https, &mut process.https)] {
+        *retained = ingress.listeners(scheme)?.into_iter().map(TcpListener::from).collect();
+        sockets::retain_http(scheme, retained);
     }
     Ok(Frontend { ingress: Arc::new(ingress), failed_requests, dashboard_requests, gateway })
 }
@@ -46,17 +46,18 @@ fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Resul
         listeners::check_ingress_ports(config)?;
     }
     let serves_ipv6 = config.ipv6.unwrap_or_else(|| trust.is_some_and(|trust| trust.record.serves_ipv6));
-    let listeners_for = |scheme, kept: &mut Vec<TcpListener>, address: SocketAddr| {
-        let mut kept = std::mem::take(kept);
+    let listeners_for = |scheme, retained: &mut Vec<TcpListener>, address: SocketAddr| {
+        let mut retained = std::mem::take(retained);
         if has_cluster {
-            kept = sockets::close_others(scheme, kept, &ipv6::matching_addresses(address, Some(serves_ipv6)));
+            retained =
+                sockets::close_stale_listeners(scheme, retained, &ipv6::matching_addresses(address, Some(serves_ipv6)));
             // Any `jaco` command starts the daemon, so ports 80 and 443 are bound only once the node is part of a
             // cluster.
-            if kept.is_empty() {
+            if retained.is_empty() {
                 return vec![HttpListener::Bind(ipv6::listener_address(address, serves_ipv6))];
             }
         }
-        kept.into_iter().map(HttpListener::Inherited).collect()
+        retained.into_iter().map(HttpListener::Inherited).collect()
     };
     let http = listeners_for(Scheme::Http, &mut process.http, config.http_addr);
     let https = listeners_for(Scheme::Https, &mut process.https, config.https_addr);

@@ -19,7 +19,7 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         logs: data.logs.clone(),
         sandboxes,
         replicated_store: base.replicated_store.clone(),
-        others: base.others.clone(),
+        peers: base.peers.clone(),
     });
     let detector =
         Arc::new(ProblemDetector::new(base.node, base.config.hostname.clone(), Arc::clone(&base.clock), sources));

@@ -34,7 +34,7 @@ pub(super) fn build(
     membership: Option<&Membership>,
     dns: &Arc<RetainedDns>,
 ) -> std::io::Result<NodeParts> {
-    let sealing = membership.map(|membership| &membership.sealing);
+    let encryption = membership.map(|membership| &membership.encryption);
     let discovery =
         network::build(&base.config, Arc::clone(&base.store), base.node, &frontend.ingress, Arc::clone(dns));
     let traffic = ClusterTraffic {
@@ -43,64 +43,65 @@ pub(super) fn build(
         peers: PeerRouting {
             store: Arc::clone(&base.store),
             node: base.node,
-            client: membership.map(|membership| membership.dialer.clone()),
+            client: membership.map(|membership| membership.node_client.clone()),
         },
     };
-    let data = data(&base, sealing);
-    let workload = workload(&base, sealing, &data, traffic)?;
-    let control_plane = control_plane(&base, sealing);
+    let data = data(&base, encryption);
+    let workload = workload(&base, encryption, &data, traffic)?;
+    let control_plane = control_plane(&base, encryption);
     Ok(NodeParts { base, frontend, data, workload, control_plane })
 }
 
-fn data(base: &Base, sealing: Option<&Encryption>) -> Data {
-    let Base { config, node, clock, replicated_store, store, others, proxies, .. } = base;
+fn data(base: &Base, encryption: Option<&Encryption>) -> Data {
+    let Base { config, node, clock, replicated_store, store, peers, proxies, .. } = base;
     let blobs = Arc::new(Blobs::new(
         BlobDisk::new(&config.data_dir),
         config.blob_quota,
         *node,
         Arc::clone(store),
         Arc::clone(clock),
-        Arc::new(others.clone()),
+        Arc::new(peers.clone()),
     ));
     let builder = Arc::new(builds::builder(config));
-    let outbound = images::Outbound { others: others.clone(), proxies: proxies.clone() };
-    let images = images::build(config, replicated_store, clock, outbound, sealing.cloned());
-    let logs = stored_logs::build(config, *node, store, clock, others.clone());
+    let outbound = images::Outbound { peers: peers.clone(), proxies: proxies.clone() };
+    let images = images::build(config, replicated_store, clock, outbound, encryption.cloned());
+    let logs = stored_logs::build(config, *node, store, clock, peers.clone());
     let history = Arc::new(History::new(config.data_dir.join("history")));
-    let own_logs = LocalLogs::new(logs.clone());
-    Data { blobs, builder, images, logs, own_logs, history }
+    let local_logs = LocalLogs::new(logs.clone());
+    Data { blobs, builder, images, logs, local_logs, history }
 }
 
 fn workload(
     base: &Base,
-    sealing: Option<&Encryption>,
+    encryption: Option<&Encryption>,
     data: &Data,
     traffic: ClusterTraffic,
 ) -> std::io::Result<Workload> {
-    let Base { config, node, replicated_store, store, others, .. } = base;
+    let Base { config, node, replicated_store, store, peers, .. } = base;
     let discovery = Arc::clone(&traffic.discovery);
     let lease = LeaseHandle::default();
     let on_disk = runtime::OnDisk {
         files: files::options(config, Arc::clone(&data.blobs))?,
         images: images::options(config, &data.images),
-        logs: Arc::clone(&data.own_logs),
+        logs: Arc::clone(&data.local_logs),
     };
-    let runtime = Arc::new(runtime::build(config, replicated_store, traffic, lease.clone(), sealing.cloned(), on_disk));
+    let runtime =
+        Arc::new(runtime::build(config, replicated_store, traffic, lease.clone(), encryption.cloned(), on_disk));
     let disk = Arc::new(LocalDisk(Arc::clone(&runtime)));
-    let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(others.clone()));
+    let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(peers.clone()));
     Ok(Workload { runtime, discovery, volumes, lease })
 }
 
-fn control_plane(base: &Base, sealing: Option<&Encryption>) -> ControlPlane {
+fn control_plane(base: &Base, encryption: Option<&Encryption>) -> ControlPlane {
     let Base { node, clock, replicated_store, store, .. } = base;
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(store),
         predecessor: Arc::new(replicated_store.clone()),
-        own: *node,
+        local_node: *node,
         clock: Arc::new(BootClock),
-        terms: LeaseTerms::default(),
+        lease_terms: LeaseTerms::default(),
     });
     let scheduling = Scheduling::new(Arc::clone(store)).with_sessions(sessions.clone());
-    let deployments = Deployments::new(Arc::clone(store), Arc::clone(clock)).with_encryption(sealing.cloned());
+    let deployments = Deployments::new(Arc::clone(store), Arc::clone(clock)).with_encryption(encryption.cloned());
     ControlPlane { deployments, scheduling, sessions }
 }

@@ -37,7 +37,7 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
 }
 
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
-    let (dialer, store) = (cluster.dialer.clone(), base.replicated_store.clone());
+    let (dialer, store) = (cluster.node_client.clone(), base.replicated_store.clone());
     base.supervisor.spawn_loop(
         LoopSpec::new(UNUSED_CONNECTIONS, CONNECTION_CLEANUP_INTERVAL),
         Wake::new(),
@@ -57,13 +57,13 @@ fn spawn_store_watch(base: &Base) {
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
         let (replicated_store, config) = (replicated_store.clone(), config.clone());
         async move {
-            let compared = async {
+            let follow_settings = async {
                 // A failure to catch up is logged when the API opens.
                 drop(replicated_store.ready().await);
                 config.follow_cluster(&replicated_store).await;
                 std::future::pending().await
             };
-            let alive = async {
+            let heartbeat = async {
                 loop {
                     replicated_store.ping().await;
                     context.heartbeat.beat();
@@ -71,8 +71,8 @@ fn spawn_store_watch(base: &Base) {
                 }
             };
             tokio::select! {
-                () = compared => Ok(()),
-                () = alive => Ok(()),
+                () = follow_settings => Ok(()),
+                () = heartbeat => Ok(()),
                 () = context.shutdown.cancelled() => Ok(()),
                 fatal = replicated_store.fatal() => Err(fatal.reason),
             }
@@ -110,7 +110,7 @@ fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster
         known_nodes: KnownNodes::new(
             base.node,
             Arc::new(base.replicated_store.clone()),
-            cluster.dialer.clone(),
+            cluster.node_client.clone(),
             cluster.trust.record.nodes.clone(),
         ),
     })
@@ -135,8 +135,8 @@ fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
         data_dir: base.config.data_dir.clone(),
         credential: Arc::clone(&cluster.trust.credential),
         authorities: Arc::clone(&cluster.trust.authorities),
-        enrollment: cluster.enrolment.clone(),
-        signers: Arc::new(cluster.dialer.clone()),
+        enrollment: cluster.enrollment.clone(),
+        signers: Arc::new(cluster.node_client.clone()),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
     };
@@ -150,7 +150,7 @@ fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
         Arc::new(base.replicated_store.clone()),
         control_plane.sessions.clone(),
         Arc::new(BootClock),
-        Arc::new(cluster.dialer.clone()),
+        Arc::new(cluster.node_client.clone()),
         Arc::new(NodeReporter::new(
             base.replicated_store.clone(),
             spawn_demand_meter(parts),

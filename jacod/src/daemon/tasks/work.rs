@@ -51,7 +51,7 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     let Parts { base, control_plane, workload, data, frontend, .. } = parts;
     let Base { config, clock, store, supervisor, .. } = base;
     workload.discovery.spawn(supervisor);
-    cluster.enrolment.spawn_rotation(supervisor);
+    cluster.enrollment.spawn_rotation(supervisor);
     spawn_ca_rotation(parts, cluster);
     spawn_issuer(parts, cluster);
     spawn_upgrades(base);
@@ -136,26 +136,26 @@ fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
 /// Advances a rotation of the cluster CA while this node is the leader. It has its own control loop, so that a blocked
 /// data key rotation does not block it.
 fn spawn_ca_rotation(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
-    let (enrolment, sessions) = (cluster.enrolment.clone(), control_plane.sessions.clone());
+    let (enrollment, sessions) = (cluster.enrollment.clone(), control_plane.sessions.clone());
     base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, CA_ROTATION_INTERVAL), Wake::new(), move |_context| {
-        let (enrolment, sessions) = (enrolment.clone(), sessions.clone());
-        async move { enrolment.advance_ca_rotation(&sessions).await }
+        let (enrollment, sessions) = (enrollment.clone(), sessions.clone());
+        async move { enrollment.advance_ca_rotation(&sessions).await }
     });
 }
 
 /// Obtains and renews domain certificates while this node is the leader.
 fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
-    let surroundings = IssuerEnvironment {
+    let environment = IssuerEnvironment {
         ingress: Arc::clone(&frontend.ingress),
         store: Arc::clone(&base.store),
         node: base.node,
-        client: cluster.dialer.clone(),
+        client: cluster.node_client.clone(),
     };
     let issuer = Issuer {
         store: Arc::clone(&base.store),
-        sealing: cluster.enrolment.encryption().clone(),
+        encryption: cluster.enrollment.encryption().clone(),
         clock: Arc::clone(&base.clock),
-        network: Arc::new(surroundings),
+        network: Arc::new(environment),
         initial_settings: base.config.acme.clone(),
         dns_hook: base.config.acme_dns_hook.clone().map(DnsHook),
         staging: Staging::default(),

@@ -81,7 +81,7 @@ async fn serve(dir: &Path) -> anyhow::Result<()> {
     let mut options = Options::new(dir.join("data"), node.id);
     let members = NodeClient::new(connector(&ca, Arc::clone(&credential))?);
     options.transport = Arc::new(PeerTransport(members.clone()));
-    options.forwarded_writes = Arc::new(ClusterWrites);
+    options.write_authorizer = Arc::new(ClusterWrites);
     options.address.clone_from(&node.cluster_address);
     options.incarnation = Some(INCARNATION);
     let listener = TcpListener::bind(&node.cluster_address).await?;
@@ -141,7 +141,7 @@ fn member_status(store: &ReplicatedStore) -> MemberStatus {
     let status = store.status();
     MemberStatus {
         // A node counts as the leader only once a quorum has acknowledged it.
-        leads: status.is_leader && status.quorum_acked.is_some(),
+        leads: status.is_leader && status.since_quorum_ack.is_some(),
         voters: status.voters.len(),
         applied: status.applied_index,
         last: status.last_index,

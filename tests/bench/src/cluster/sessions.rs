@@ -39,9 +39,9 @@ impl Sessions {
         let table = SessionTable::new(SessionTableOptions {
             store: store.clone(),
             predecessor: store.clone(),
-            own: store.node_id(),
+            local_node: store.node_id(),
             clock: clock.clone(),
-            terms: LeaseTerms::default(),
+            lease_terms: LeaseTerms::default(),
         });
         let client = SessionClient::new(store, table.clone(), clock, Arc::new(members), node.clone(), node.clone());
         Sessions { table, client, node, wanted: Notify::new() }

@@ -62,9 +62,9 @@ fn policy(networks: u32) -> anyhow::Result<Policy> {
     };
     let bridges = (0..networks).map(bridge).collect();
     Ok(Policy {
-        resets_unknown: false,
+        resets_untracked: false,
         sandboxes: Default::default(),
-        inside: vec!["10.244.0.0/16".parse()?],
+        cluster_ranges: vec!["10.244.0.0/16".parse()?],
         mesh: "10.99.0.0/24".parse()?,
         dns_port: 653,
         bridges,

@@ -63,7 +63,7 @@ impl Run {
         let view = self.model.view();
         let knows_voters = |node: &Node| {
             let status = self.store(node.id).map(|store| store.status());
-            status.is_some_and(|status| status.voters.len() >= MIN_VOTERS && !status.changing)
+            status.is_some_and(|status| status.voters.len() >= MIN_VOTERS && !status.is_changing_membership)
         };
         let is_schedulable =
             |node: &Node| view.get::<NodeSchedulability>(&node.id.to_string()).is_some_and(|record| record.schedulable);
@@ -87,7 +87,7 @@ pub(super) async fn deploy(world: Arc<World>, random: Random, spec: DeploymentSp
         spec: Arc::new(spec),
         jaco_yaml: String::new(),
         compose_yaml: String::new(),
-        by: Requester::local(),
+        requester: Requester::local(),
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),

@@ -122,7 +122,7 @@ impl Run {
         let is_witness = |other: &Node| {
             self.store(other.id).is_some_and(|store| {
                 let status = store.status();
-                let has_majority_without = status.voters.len() >= 3 && !status.changing;
+                let has_majority_without = status.voters.len() >= 3 && !status.is_changing_membership;
                 other.id != node
                     && has_majority_without
                     && sequence_number(&store.view(), node) > sequence_number(&then, node) + 1

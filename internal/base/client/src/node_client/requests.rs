@@ -13,19 +13,19 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::{FlowControl, NodeCallError, NodeClient, Purpose, failure, with_deadline};
+use super::{FlowControl, NodeCallError, NodeClient, Purpose, call_error, with_deadline};
 use crate::codec::{Encoded, Messages};
 
 impl NodeClient {
-    /// Sends a request to the node at this address. The node may still process it after `deadline`.
+    /// Sends a request to the node at this address. The node may still process the request after `timeout`.
     pub async fn request<Q: InternalRequest>(
         &self,
         node: NodeId,
         address: &str,
         request: Q,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Q::Response, NodeCallError> {
-        let response = self.request_encoded(node, address, Q::PATH, request.encode_to_vec().into(), deadline).await?;
+        let response = self.request_encoded(node, address, Q::PATH, request.encode_to_vec().into(), timeout).await?;
         decode_response::<Q>(response).map_err(NodeCallError::Remote)
     }
 
@@ -36,7 +36,7 @@ impl NodeClient {
         address: &str,
         path: &'static str,
         request: Bytes,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, NodeCallError> {
         let is_bulk = [v1::BlobPiece::PATH, v1::BlobList::PATH, v1::CopyLogsRequest::PATH].contains(&path);
         let purpose = if is_bulk { Purpose::Blobs } else { Purpose::Control };
@@ -44,7 +44,7 @@ impl NodeClient {
         let call = async {
             ready(channel).await?.unary(Request::new(request), PathAndQuery::from_static(path), Encoded).await
         };
-        with_deadline(address, deadline, call).await
+        with_deadline(address, timeout, call).await
     }
 
     /// Opens a bidirectional stream on a dedicated connection, because it may carry a lot of data and stall
@@ -57,16 +57,16 @@ impl NodeClient {
         messages: BoxStream<'static, Bytes>,
     ) -> Result<BoxStream<'static, Result<Bytes, NodeCallError>>, NodeCallError> {
         let closed = CancellationToken::new();
-        let connection = closed.clone().drop_guard();
+        let close_on_drop = closed.clone().drop_guard();
         let channel = self.channel(node, address, FlowControl::CONTROL, closed)?;
         let request = Request::new(Messages(messages));
-        let mut client = ready(channel).await.map_err(|status| failure(address, &status))?;
+        let mut client = ready(channel).await.map_err(|status| call_error(address, &status))?;
         let responses = client.streaming(request, PathAndQuery::from_static(path), Encoded).await;
-        let responses = responses.map_err(|status| failure(address, &status))?.into_inner();
+        let responses = responses.map_err(|status| call_error(address, &status))?.into_inner();
         let address = address.to_owned();
         Ok(Box::pin(responses.map(move |response| {
-            let _open_until_the_end = &connection;
-            response.map_err(|status| failure(&address, &status))
+            let _guard = &close_on_drop;
+            response.map_err(|status| call_error(&address, &status))
         })))
     }
 }

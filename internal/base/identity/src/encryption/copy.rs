@@ -156,13 +156,13 @@ impl DataKeyCopy {
         cluster_id: &str,
     ) -> Result<DataKeyCopy, KeyCopyError> {
         let public = ephemeral.public();
-        let shared = ephemeral.secret().diffie_hellman(&PublicKey::from(recipient.0));
+        let shared_secret = ephemeral.secret().diffie_hellman(&PublicKey::from(recipient.0));
         // With a small-order public key, anyone would know the shared secret.
-        if !shared.was_contributory() {
+        if !shared_secret.was_contributory() {
             return Err(KeyCopyError::WeakKey);
         }
         let info = context(key.epoch(), cluster_id);
-        let ciphertext = cipher(shared.as_bytes(), &public, recipient, &info)?
+        let ciphertext = cipher(shared_secret.as_bytes(), &public, recipient, &info)?
             .encrypt(&Nonce::default(), Payload { msg: key.bytes(), aad: &info })
             .map_err(|_| KeyCopyError::DecryptionFailed)?;
         let ciphertext = ciphertext.try_into().map_err(|_| KeyCopyError::Malformed)?;
@@ -172,12 +172,12 @@ impl DataKeyCopy {
     /// Decrypts a copy that was encrypted to this key for this cluster.
     pub fn decrypt(&self, recipient: &EncryptionSecretKey, cluster_id: &str) -> Result<DataKey, KeyCopyError> {
         let ephemeral = EncryptionPublicKey(self.ephemeral);
-        let shared = recipient.secret().diffie_hellman(&PublicKey::from(self.ephemeral));
-        if !shared.was_contributory() {
+        let shared_secret = recipient.secret().diffie_hellman(&PublicKey::from(self.ephemeral));
+        if !shared_secret.was_contributory() {
             return Err(KeyCopyError::DecryptionFailed);
         }
         let info = context(self.key_epoch, cluster_id);
-        let plaintext = cipher(shared.as_bytes(), &ephemeral, &recipient.public(), &info)?
+        let plaintext = cipher(shared_secret.as_bytes(), &ephemeral, &recipient.public(), &info)?
             .decrypt(&Nonce::default(), Payload { msg: &self.ciphertext, aad: &info })
             .map(Zeroizing::new)
             .map_err(|_| KeyCopyError::DecryptionFailed)?;
@@ -241,7 +241,7 @@ fn context(epoch: u64, cluster_id: &str) -> Vec<u8> {
 /// Returns the cipher for one copy. Its key is derived from both public keys, so a copy cannot be retargeted to another
 /// recipient.
 fn cipher(
-    shared: &[u8; 32],
+    shared_secret: &[u8; 32],
     ephemeral: &EncryptionPublicKey,
     recipient: &EncryptionPublicKey,
     info: &[u8],
@@ -249,6 +249,8 @@ fn cipher(
     let mut salt = ephemeral.0.to_vec();
     salt.extend_from_slice(&recipient.0);
     let mut key = Zeroizing::new([0u8; 32]);
-    Hkdf::<Sha256>::new(Some(&salt), shared).expand(info, key.as_mut_slice()).map_err(|_| KeyCopyError::Malformed)?;
+    Hkdf::<Sha256>::new(Some(&salt), shared_secret)
+        .expand(info, key.as_mut_slice())
+        .map_err(|_| KeyCopyError::Malformed)?;
     Ok(ChaCha20Poly1305::new(&(*key).into()))
 }

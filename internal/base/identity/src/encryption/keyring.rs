@@ -1,4 +1,4 @@
-//! Holds a node's data keys, and selects the right one to encrypt or decrypt a value.
+//! Stores a node's data keys by epoch (key version), and selects the right one to encrypt or decrypt a value.
 
 use std::collections::BTreeMap;
 

@@ -13,17 +13,17 @@ use super::copy::{EncryptionPublicKey, EncryptionSecretKey};
 use crate::random::RandomError;
 
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-const KEY: usize = 32;
-const CHECKSUM: usize = 3;
+const KEY_LEN: usize = 32;
+const CHECKSUM_LEN: usize = 3;
 /// 35 bytes are 280 bits: 56 characters of 5 bits, with none left over.
-const CHARACTERS: usize = 56;
-const GROUP: usize = 7;
+const ENCODED_LEN: usize = 56;
+const GROUP_LEN: usize = 7;
 
 /// Why the input is not a valid recovery key. The error never includes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryKeyError {
     /// The number of characters is wrong.
-    #[error("the recovery key must have {CHARACTERS} characters, got {found} (not counting spaces and hyphens)")]
+    #[error("the recovery key must have {ENCODED_LEN} characters, got {found} (not counting spaces and hyphens)")]
     Length {
         /// The actual number of characters.
         found: usize,
@@ -75,10 +75,10 @@ impl RecoveryKey {
 
     /// Returns the text to print once: 8 hyphen-separated groups of 7 characters.
     pub fn reveal(&self) -> Zeroizing<String> {
-        let mut bytes = Zeroizing::new([0u8; KEY + CHECKSUM]);
-        bytes[..KEY].copy_from_slice(self.0.bytes());
-        bytes[KEY..].copy_from_slice(&checksum(self.0.bytes()));
-        let mut text = Zeroizing::new(String::with_capacity(CHARACTERS + CHARACTERS / GROUP));
+        let mut bytes = Zeroizing::new([0u8; KEY_LEN + CHECKSUM_LEN]);
+        bytes[..KEY_LEN].copy_from_slice(self.0.bytes());
+        bytes[KEY_LEN..].copy_from_slice(&checksum(self.0.bytes()));
+        let mut text = Zeroizing::new(String::with_capacity(ENCODED_LEN + ENCODED_LEN / GROUP_LEN));
         let mut bits = 0u32;
         let mut bit_count = 0u32;
         let mut written = 0usize;
@@ -87,7 +87,7 @@ impl RecoveryKey {
             bit_count += 8;
             while bit_count >= 5 {
                 bit_count -= 5;
-                if written > 0 && written.is_multiple_of(GROUP) {
+                if written > 0 && written.is_multiple_of(GROUP_LEN) {
                     text.push('-');
                 }
                 let index = usize::try_from(bits >> bit_count & 31).unwrap_or(0);
@@ -101,28 +101,28 @@ impl RecoveryKey {
 
     /// Parses the text form, ignoring case, spaces and hyphens. `O` is read as 0, `I` and `L` as 1.
     pub fn parse(text: &str) -> Result<RecoveryKey, RecoveryKeyError> {
-        let mut values = Zeroizing::new(Vec::with_capacity(CHARACTERS));
+        let mut values = Zeroizing::new(Vec::with_capacity(ENCODED_LEN));
         let characters = text.chars().filter(|c| !is_separator(*c));
         for (at, character) in characters.enumerate() {
             let value = value(character).ok_or(RecoveryKeyError::Character { position: at + 1 })?;
             // The input may be arbitrarily long, so excess characters are only counted.
-            if at < CHARACTERS {
+            if at < ENCODED_LEN {
                 values.push(value);
             } else {
                 return Err(RecoveryKeyError::Length { found: text.chars().filter(|c| !is_separator(*c)).count() });
             }
         }
-        if values.len() != CHARACTERS {
+        if values.len() != ENCODED_LEN {
             return Err(RecoveryKeyError::Length { found: values.len() });
         }
-        let mut bytes = Zeroizing::new([0u8; KEY + CHECKSUM]);
+        let mut bytes = Zeroizing::new([0u8; KEY_LEN + CHECKSUM_LEN]);
         for (group, out) in values.chunks(8).zip(bytes.chunks_mut(5)) {
             let bits = group.iter().fold(0u64, |bits, value| bits << 5 | u64::from(*value));
             out.copy_from_slice(&bits.to_be_bytes()[3..]);
         }
-        let mut key = Zeroizing::new([0u8; KEY]);
-        key.copy_from_slice(&bytes[..KEY]);
-        if checksum(&key) != bytes[KEY..] {
+        let mut key = Zeroizing::new([0u8; KEY_LEN]);
+        key.copy_from_slice(&bytes[..KEY_LEN]);
+        if checksum(&key) != bytes[KEY_LEN..] {
             return Err(RecoveryKeyError::Checksum);
         }
         Ok(RecoveryKey(EncryptionSecretKey::from_bytes(key)))
@@ -136,9 +136,9 @@ impl fmt::Debug for RecoveryKey {
 }
 
 /// Returns the first 24 bits of a hash of the key. One typo in 16 million goes undetected.
-fn checksum(key: &[u8; KEY]) -> [u8; CHECKSUM] {
+fn checksum(key: &[u8; KEY_LEN]) -> [u8; CHECKSUM_LEN] {
     let digest = Sha256::new().chain_update(b"jaco recovery key 1").chain_update(key).finalize();
-    let mut checksum = [0; CHECKSUM];
+    let mut checksum = [0; CHECKSUM_LEN];
     for (to, from) in checksum.iter_mut().zip(digest.iter()) {
         *to = *from;
     }

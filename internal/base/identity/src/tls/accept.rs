@@ -38,10 +38,10 @@ pub struct ServerOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
     /// The handshake timed out.
-    #[error("TLS handshake timed out after {after:?}")]
+    #[error("TLS handshake timed out after {timeout:?}")]
     Timeout {
         /// The timeout.
-        after: Duration,
+        timeout: Duration,
     },
     /// The connection was lost.
     #[error("connection lost during the TLS handshake")]
@@ -98,9 +98,9 @@ impl Acceptor {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let after = self.options.handshake_timeout;
-        let accepted = tokio::time::timeout(after, self.tls.accept(stream)).await;
-        let stream = accepted.map_err(|_| AcceptError::Timeout { after })?.map_err(accept_error)?;
+        let timeout = self.options.handshake_timeout;
+        let accepted = tokio::time::timeout(timeout, self.tls.accept(stream)).await;
+        let stream = accepted.map_err(|_| AcceptError::Timeout { timeout })?.map_err(accept_error)?;
         let (_, connection) = stream.get_ref();
         // The TLS library has already rejected clients whose ALPN list lacks HTTP/2. Clients without ALPN are accepted.
         let Some(der) = connection.peer_certificates().and_then(<[_]>::first) else {
@@ -116,8 +116,9 @@ impl Acceptor {
             Admission::Nodes => now_ms.clamp(leaf.info().not_before_ms, leaf.info().not_after_ms),
         };
         let remote = RemoteIdentity::of(&leaf, checked_at).ok_or_else(unreadable)?;
-        let signer = self.options.authorities.signer(&leaf).ok_or(AcceptError::Rejected(VerifyError::UnknownCa))?;
-        Ok(TlsStream::new(stream.into(), remote, Some(signer)))
+        let issuer_root =
+            self.options.authorities.signer(&leaf).ok_or(AcceptError::Rejected(VerifyError::UnknownCa))?;
+        Ok(TlsStream::new(stream.into(), remote, Some(issuer_root)))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::subject::Subject;
 pub(super) struct Root {
     pub(super) certificate: Certificate,
     pub(super) store: Arc<RootCertStore>,
-    pub(super) clients: Arc<dyn ClientCertVerifier>,
+    pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
     /// False once the CA has been replaced. Connections that were verified against it are then closed.
     trusted: Arc<AtomicBool>,
 }
@@ -31,13 +31,13 @@ impl Root {
         if !matches!(subject, Subject::Authority { .. }) {
             return Err(ConfigError::NotACa { subject: subject.to_string() });
         }
-        let library = |reason: String| ConfigError::Library { reason };
+        let library_error = |reason: String| ConfigError::Library { reason };
         let mut store = RootCertStore::empty();
-        store.add(certificate.pki_der().clone()).map_err(|error| library(error.to_string()))?;
+        store.add(certificate.pki_der().clone()).map_err(|error| library_error(error.to_string()))?;
         let store = Arc::new(store);
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider()).build();
-        let clients = clients.map_err(|error| library(error.to_string()))?;
-        Ok(Root { certificate: certificate.clone(), store, clients, trusted: Arc::new(AtomicBool::new(true)) })
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider()).build();
+        let client_verifier = client_verifier.map_err(|error| library_error(error.to_string()))?;
+        Ok(Root { certificate: certificate.clone(), store, client_verifier, trusted: Arc::new(AtomicBool::new(true)) })
     }
 
     pub(super) fn is_trusted(&self) -> bool {
@@ -46,9 +46,9 @@ impl Root {
 
     /// Returns whether this CA signed a certificate, which may have expired. The client check also works for servers,
     /// since node certificates are valid for both uses.
-    fn signed(&self, leaf: &Certificate) -> bool {
+    fn has_signed(&self, leaf: &Certificate) -> bool {
         let end = unix_time(leaf.info().not_after_ms);
-        self.clients.verify_client_cert(leaf.pki_der(), &[], end).is_ok()
+        self.client_verifier.verify_client_cert(leaf.pki_der(), &[], end).is_ok()
     }
 
     /// Checks what path validation omits: the CA's own validity period, and the cluster ID.
@@ -91,13 +91,15 @@ impl LiveAuthorities {
     /// # Errors
     /// One of the certificates is not a CA certificate. The trusted CAs are unchanged.
     pub fn replace(&self, certificates: &[Certificate]) -> Result<(), ConfigError> {
-        let before = self.roots();
-        let known = |certificate: &Certificate| before.iter().find(|root| root.certificate == *certificate).cloned();
-        let roots =
-            certificates.iter().map(|certificate| known(certificate).map_or_else(|| Root::new(certificate), Ok));
+        let old_roots = self.roots();
+        let find_existing =
+            |certificate: &Certificate| old_roots.iter().find(|root| root.certificate == *certificate).cloned();
+        let roots = certificates
+            .iter()
+            .map(|certificate| find_existing(certificate).map_or_else(|| Root::new(certificate), Ok));
         let roots: Vec<Root> = roots.collect::<Result<_, _>>()?;
-        for dropped in before.iter().filter(|root| !certificates.contains(&root.certificate)) {
-            dropped.trusted.store(false, Ordering::Relaxed);
+        for removed in old_roots.iter().filter(|root| !certificates.contains(&root.certificate)) {
+            removed.trusted.store(false, Ordering::Relaxed);
         }
         self.0.store(Arc::new(roots));
         Ok(())
@@ -109,7 +111,7 @@ impl LiveAuthorities {
     }
 
     pub(super) fn signer(&self, leaf: &Certificate) -> Option<Root> {
-        self.roots().iter().find(|root| root.signed(leaf)).cloned()
+        self.roots().iter().find(|root| root.has_signed(leaf)).cloned()
     }
 
     pub(super) fn roots(&self) -> Arc<Vec<Root>> {
@@ -125,7 +127,7 @@ impl fmt::Debug for LiveAuthorities {
 
 /// Runs a check against each CA, and returns the first success. If all fail, returns `UnknownCa` only if no CA
 /// gave a more specific error.
-pub(super) fn with_each<T>(roots: &[Root], check: impl Fn(&Root) -> Result<T, Error>) -> Result<T, Error> {
+pub(super) fn try_each_root<T>(roots: &[Root], check: impl Fn(&Root) -> Result<T, Error>) -> Result<T, Error> {
     let mut rejection = Error::from(VerifyError::UnknownCa);
     for root in roots {
         match check(root) {

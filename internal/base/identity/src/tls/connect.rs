@@ -55,10 +55,10 @@ pub struct ClientOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The handshake timed out.
-    #[error("TLS handshake timed out after {after:?}")]
+    #[error("TLS handshake timed out after {timeout:?}")]
     Timeout {
         /// The timeout.
-        after: Duration,
+        timeout: Duration,
     },
     /// The connection was lost.
     #[error("connection lost during the TLS handshake")]
@@ -125,7 +125,7 @@ pub struct Connector {
 impl Connector {
     /// Creates a connector.
     pub fn new(options: ClientOptions) -> Result<Connector, ConfigError> {
-        let library = |error: rustls::Error| ConfigError::Library { reason: error.to_string() };
+        let library_error = |error: rustls::Error| ConfigError::Library { reason: error.to_string() };
         let root = match &options.trust {
             Trust::Authority(certificate) => {
                 ClientRoot::Known(LiveAuthorities::new(std::slice::from_ref(certificate))?)
@@ -136,7 +136,7 @@ impl Connector {
         let time = Arc::new(Time(Arc::clone(&options.clock)));
         let builder = ClientConfig::builder_with_details(provider(), time)
             .with_protocol_versions(&[&TLS13])
-            .map_err(library)?
+            .map_err(library_error)?
             // `dangerous` because the verifier is our own; it wraps the library's path validation and drops none of its checks.
             .dangerous()
             .with_custom_certificate_verifier(verifier(root.clone(), ExpectedNode::Any));
@@ -159,21 +159,21 @@ impl Connector {
     {
         let mut config = self.config.clone();
         config.dangerous().set_certificate_verifier(verifier(self.root.clone(), expected));
-        let name = ServerName::try_from(SERVER_NAME).map_err(|error| protocol(&error))?;
+        let name = ServerName::try_from(SERVER_NAME).map_err(|error| protocol_error(&error))?;
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
-        let after = self.handshake_timeout;
-        let connected = tokio::time::timeout(after, handshake).await;
-        let stream = connected.map_err(|_| ConnectError::Timeout { after })?.map_err(connect_error)?;
+        let timeout = self.handshake_timeout;
+        let connected = tokio::time::timeout(timeout, handshake).await;
+        let stream = connected.map_err(|_| ConnectError::Timeout { timeout })?.map_err(connect_error)?;
         let (_, connection) = stream.get_ref();
         if connection.alpn_protocol() != Some(ALPN) {
             return Err(ConnectError::Protocol { reason: "the server did not negotiate HTTP/2".to_owned() });
         }
         let chain = connection.peer_certificates().unwrap_or_default();
-        let (leaf, rest) = chain.split_first().ok_or(ConnectError::Rejected(VerifyError::Missing))?;
+        let (leaf, intermediates) = chain.split_first().ok_or(ConnectError::Rejected(VerifyError::Missing))?;
         let unreadable = || ConnectError::Rejected(VerifyError::Unreadable { reason: "no valid subject".to_owned() });
         let leaf = Certificate::from_der(leaf).map_err(|_| unreadable())?;
         let remote = RemoteIdentity::of(&leaf, self.clock.now_ms()).ok_or_else(unreadable)?;
-        let signer = self.root.signer(&leaf, rest).map_err(ConnectError::Rejected)?;
+        let signer = self.root.signer(&leaf, intermediates).map_err(ConnectError::Rejected)?;
         Ok(TlsStream::new(stream.into(), remote, Some(signer)))
     }
 }
@@ -188,7 +188,7 @@ fn verifier(root: ClientRoot, expected: ExpectedNode) -> Arc<ServerVerifier> {
     Arc::new(ServerVerifier { root, expected, algorithms: provider().signature_verification_algorithms })
 }
 
-fn protocol(error: &dyn fmt::Display) -> ConnectError {
+fn protocol_error(error: &dyn fmt::Display) -> ConnectError {
     ConnectError::Protocol { reason: error.to_string() }
 }
 
@@ -200,7 +200,7 @@ fn connect_error(error: io::Error) -> ConnectError {
                 ConnectError::FingerprintMismatch { expected, presented }
             }
             Some(rejection) => ConnectError::Rejected(rejection),
-            None => protocol(tls),
+            None => protocol_error(tls),
         },
     }
 }

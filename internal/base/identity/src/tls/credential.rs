@@ -33,28 +33,24 @@ pub enum CredentialError {
 /// A certificate with its key and CA certificate, ready for handshakes.
 pub struct Credential {
     certificate: Certificate,
-    authority: Fingerprint,
-    certified: Arc<CertifiedKey>,
+    ca: Fingerprint,
+    certified_key: Arc<CertifiedKey>,
 }
 
 impl Credential {
-    /// Creates a credential. Handshakes also present the CA certificate, so that a joining node, which knows only its
+    /// Creates a credential. Handshakes also present the CA certificate, so that a joining node, which has only the CA
     /// fingerprint, can verify the chain.
-    pub fn new(
-        certificate: &Certificate,
-        key: &PrivateKey,
-        authority: &Certificate,
-    ) -> Result<Credential, CredentialError> {
+    pub fn new(certificate: &Certificate, key: &PrivateKey, ca: &Certificate) -> Result<Credential, CredentialError> {
         if certificate.info().public_key != key.public_key() {
             return Err(CredentialError::Mismatch { subject: certificate.info().subject.to_string() });
         }
-        let chain = vec![certificate.pki_der().clone(), authority.pki_der().clone()];
-        let certified = CertifiedKey::from_der(chain, key.pki_der(), &super::provider())
+        let chain = vec![certificate.pki_der().clone(), ca.pki_der().clone()];
+        let certified_key = CertifiedKey::from_der(chain, key.pki_der(), &super::provider())
             .map_err(|error| CredentialError::Unusable { reason: error.to_string() })?;
         Ok(Credential {
             certificate: certificate.clone(),
-            authority: authority.fingerprint(),
-            certified: Arc::new(certified),
+            ca: ca.fingerprint(),
+            certified_key: Arc::new(certified_key),
         })
     }
 
@@ -64,8 +60,8 @@ impl Credential {
     }
 
     /// Returns the fingerprint of the issuing CA.
-    pub fn authority(&self) -> Fingerprint {
-        self.authority
+    pub fn ca(&self) -> Fingerprint {
+        self.ca
     }
 }
 
@@ -108,13 +104,13 @@ pub(super) struct Resolver(pub(super) Arc<LiveCredential>);
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.0.load().certified))
+        Some(Arc::clone(&self.0.0.load().certified_key))
     }
 }
 
 impl ResolvesClientCert for Resolver {
     fn resolve(&self, _authorities: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.0.load().certified))
+        Some(Arc::clone(&self.0.0.load().certified_key))
     }
 
     fn has_certs(&self) -> bool {

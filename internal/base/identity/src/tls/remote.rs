@@ -16,11 +16,12 @@ pub enum RemoteIdentity {
         node_id: NodeId,
         /// Hash of the key that the peer proved it holds. The cluster state identifies a node by its ID and keys.
         public_key: PublicKeyHash,
-        /// The incarnation of the cluster that the certificate was issued in.
+        /// The cluster's incarnation ID at the time of signing. It changes on every recovery or restore.
         incarnation: u64,
         /// Certificate expiry, in milliseconds since the Unix epoch.
         not_after_ms: u64,
-        /// Whether the certificate was expired or not yet valid at the handshake. If so, the node may only renew it.
+        /// Whether the certificate was expired or not yet valid at the handshake. If so, the node may only request a
+        /// renewal.
         expired: bool,
     },
     /// An operator with a client certificate.
@@ -45,8 +46,8 @@ impl RemoteIdentity {
     /// Returns the identity in a verified certificate, or `None` for a CA, which never opens connections.
     pub(super) fn of(certificate: &Certificate, now_ms: u64) -> Option<RemoteIdentity> {
         let info = certificate.info();
-        // Compare whole seconds, as the handshake does: the result applies to the entire connection and must agree with
-        // it.
+        // Compare whole seconds, as the handshake does, so that both agree on whether the certificate has expired. The
+        // result applies to the entire connection.
         let now = now_ms / 1000;
         match &info.subject {
             Subject::Authority { .. } => None,

@@ -42,7 +42,7 @@ impl<S> TlsStream<S> {
     }
 
     /// Fails once the CA that the peer was verified against is no longer trusted.
-    fn check(&self) -> io::Result<()> {
+    fn check_trusted(&self) -> io::Result<()> {
         if self.signer.as_ref().is_none_or(Root::is_trusted) {
             return Ok(());
         }
@@ -57,14 +57,14 @@ impl<S> TlsStream<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.check()?;
+        self.check_trusted()?;
         Pin::new(&mut self.get_mut().stream).poll_read(cx, buffer)
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.check()?;
+        self.check_trusted()?;
         Pin::new(&mut self.get_mut().stream).poll_write(cx, bytes)
     }
 
@@ -73,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
         cx: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check()?;
+        self.check_trusted()?;
         Pin::new(&mut self.get_mut().stream).poll_write_vectored(cx, buffers)
     }
 

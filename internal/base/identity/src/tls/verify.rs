@@ -18,7 +18,7 @@ use rustls::{
     PeerIncompatible, SignatureScheme,
 };
 
-use super::authorities::{LiveAuthorities, Root, with_each};
+use super::authorities::{LiveAuthorities, Root, try_each_root};
 use super::name::NodeName;
 use super::verify_error::VerifyError;
 use crate::certificate::Certificate;
@@ -45,7 +45,7 @@ impl From<VerifyError> for Error {
     }
 }
 
-fn read(der: &CertificateDer<'_>) -> Result<Certificate, VerifyError> {
+fn parse_certificate(der: &CertificateDer<'_>) -> Result<Certificate, VerifyError> {
     Certificate::from_der(der).map_err(|error| VerifyError::Unreadable { reason: error.to_string() })
 }
 
@@ -67,7 +67,7 @@ impl ClientRoot {
                     let presented = chain.last().map(|der| Fingerprint::of_der(der));
                     return Err(VerifyError::FingerprintMismatch { expected: *expected, presented });
                 };
-                let root = Root::new(&read(found)?);
+                let root = Root::new(&parse_certificate(found)?);
                 Ok(Arc::new(vec![root.map_err(|error| VerifyError::Other { reason: error.to_string() })?]))
             }
         }
@@ -102,11 +102,11 @@ impl ServerCertVerifier for ServerVerifier {
         // Check the CA first: under the wrong CA, the rest of the certificate is meaningless.
         let roots = self.root.candidates(intermediates)?;
         let parsed = ParsedCertificate::try_from(end_entity)?;
-        let leaf = with_each(&roots, |root| {
+        let leaf = try_each_root(&roots, |root| {
             // The CA signs node certificates directly, so intermediates are ignored.
             verify_server_cert_signed_by_trust_anchor(&parsed, &root.store, &[], now, self.algorithms.all)
                 .map_err(|error| VerifyError::of(&error).map_or(error, Error::from))?;
-            let leaf = read(end_entity)?;
+            let leaf = parse_certificate(end_entity)?;
             root.check(&leaf, now)?;
             Ok(leaf)
         })?;
@@ -169,11 +169,11 @@ pub(super) struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Validates the path at `now`. To renew, a node on the API port may present a certificate that has expired, or is
-    /// not yet valid because the signer's clock was ahead. Such a certificate is validated at the nearest time within
-    /// its validity period.
+    /// Validates the certificate path at `now`. To renew its certificate, a node on the API port may present one that
+    /// has expired, or is not yet valid because the signer's clock was ahead. Validation then uses the nearest time
+    /// within the certificate's validity period.
     fn verify_chain(&self, root: &Root, leaf: &Certificate, now: UnixTime) -> Result<(), Error> {
-        let verify = |time| root.clients.verify_client_cert(leaf.pki_der(), &[], time).map(|_| ());
+        let verify = |time| root.client_verifier.verify_client_cert(leaf.pki_der(), &[], time).map(|_| ());
         let verified = verify(now);
         let info = leaf.info();
         let nearest_valid = match verified.as_ref().err().and_then(VerifyError::of) {
@@ -185,9 +185,9 @@ impl ClientVerifier {
             Some(_) | None => None,
         };
         let is_node = matches!(info.subject, Subject::Node { .. });
-        let may_be_out_of_date = is_node && self.admission == Admission::Api;
+        let allows_expired = is_node && self.admission == Admission::Api;
         match nearest_valid {
-            Some(seconds) if may_be_out_of_date => verify(super::unix_time(seconds * 1000)),
+            Some(seconds) if allows_expired => verify(super::unix_time(seconds * 1000)),
             Some(_) | None => verified,
         }
     }
@@ -212,8 +212,8 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let leaf = read(end_entity)?;
-        with_each(&self.authorities.roots(), |root| {
+        let leaf = parse_certificate(end_entity)?;
+        try_each_root(&self.authorities.roots(), |root| {
             self.verify_chain(root, &leaf, now).map_err(|error| VerifyError::of(&error).map_or(error, Error::from))?;
             Ok(root.check(&leaf, now)?)
         })?;

@@ -48,14 +48,14 @@ fn a_truncated_join_token_reports_what_is_missing() {
         let error = JoinToken::parse(&full[..length]).unwrap_err();
         let expected = if length <= 64 { "form" } else { "fingerprint" };
         match error {
-            InvalidJoinToken::Form => assert_eq!(expected, "form"),
+            InvalidJoinToken::Format => assert_eq!(expected, "form"),
             InvalidJoinToken::Fingerprint(InvalidHex::Length { expected: 64, .. }) => {
                 assert_eq!(expected, "fingerprint")
             }
             other => panic!("{length}: {other}"),
         }
     }
-    assert_eq!(JoinToken::parse(&format!("{full}.")).unwrap_err(), InvalidJoinToken::Form);
+    assert_eq!(JoinToken::parse(&format!("{full}.")).unwrap_err(), InvalidJoinToken::Format);
     let short = JoinToken::parse(&full[1..]).unwrap_err();
     assert_eq!(short, InvalidJoinToken::Secret(InvalidHex::Length { expected: 64, found: 63 }));
     assert_eq!(short.user_error().code.as_str(), "join_token_invalid");

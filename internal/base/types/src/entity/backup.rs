@@ -107,18 +107,22 @@ pub struct Retention {
 impl BackupSettings {
     /// Returns the policy for a deployment, or for the cluster state if `deployment` is `None`.
     pub fn policy(&self, deployment: Option<&DeploymentName>) -> BackupPolicy {
-        let own = deployment.and_then(|name| self.deployments.get(name));
-        let chosen = own.cloned().unwrap_or_default().or(&self.cluster);
+        let deployment_overrides = deployment.and_then(|name| self.deployments.get(name));
+        let overrides = deployment_overrides.cloned().unwrap_or_default().or(&self.cluster);
         let nightly = || Schedule { cron: "30 3 * * *".to_owned(), time_zone: "UTC".to_owned() };
         BackupPolicy {
-            schedule: if chosen.is_off == Some(true) { None } else { Some(chosen.schedule.unwrap_or_else(nightly)) },
-            keep: Retention {
-                within: chosen.keep_within_ms.map_or(Duration::from_hours(48), Duration::from_millis),
-                daily: chosen.keep_daily.unwrap_or(14),
-                weekly: chosen.keep_weekly.unwrap_or(8),
-                monthly: chosen.keep_monthly.unwrap_or(6),
+            schedule: if overrides.is_off == Some(true) {
+                None
+            } else {
+                Some(overrides.schedule.unwrap_or_else(nightly))
             },
-            freeze_limit: chosen.freeze_limit_ms.map_or(Duration::from_secs(10), Duration::from_millis),
+            keep: Retention {
+                within: overrides.keep_within_ms.map_or(Duration::from_hours(48), Duration::from_millis),
+                daily: overrides.keep_daily.unwrap_or(14),
+                weekly: overrides.keep_weekly.unwrap_or(8),
+                monthly: overrides.keep_monthly.unwrap_or(6),
+            },
+            freeze_limit: overrides.freeze_limit_ms.map_or(Duration::from_secs(10), Duration::from_millis),
         }
     }
 }

@@ -310,9 +310,9 @@ impl ShortOutages {
         ShortOutages { count: 0, last_ms: now_ms }
     }
 
-    /// Whether the node recovered within the last `length_ms`.
-    pub fn has_recovered_within(self, length_ms: u64, now_ms: u64) -> bool {
-        self.last_ms > 0 && now_ms.abs_diff(self.last_ms) < length_ms
+    /// Whether the node recovered within the last `window_ms`.
+    pub fn has_recovered_within(self, window_ms: u64, now_ms: u64) -> bool {
+        self.last_ms > 0 && now_ms.abs_diff(self.last_ms) < window_ms
     }
 
     /// Returns when the node will be stable again, or `None` if it is stable.

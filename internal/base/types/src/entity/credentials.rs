@@ -61,8 +61,8 @@ fn host_of(key: &str) -> &str {
 
 impl RegistryCredential {
     /// Normalizes a user-supplied registry name into a record key. Returns `None` if the name is invalid.
-    pub fn key_of(given: &str) -> Option<String> {
-        let lower = given.trim().to_ascii_lowercase();
+    pub fn key_of(input: &str) -> Option<String> {
+        let lower = input.trim().to_ascii_lowercase();
         let bare = lower.split(['?', '#']).next()?.rsplit("://").next()?.trim_end_matches('/');
         let (host, path) = bare.split_at(host_of(bare).len());
         let key = match (DOCKER_HUB_ALIASES.contains(&host), path) {
@@ -70,8 +70,8 @@ impl RegistryCredential {
             (true, _) => format!("{DOCKER_HUB}{path}"),
             (false, _) => bare.to_owned(),
         };
-        let is_plain = key.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/[]".contains(c));
-        (!host.is_empty() && key.len() <= 255 && is_plain).then_some(key)
+        let has_valid_chars = key.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/[]".contains(c));
+        (!host.is_empty() && key.len() <= 255 && has_valid_chars).then_some(key)
     }
 
     /// Returns an image's repository, normalized like a record key.
@@ -95,14 +95,14 @@ impl RegistryCredential {
 
     /// Returns the credentials whose key is the longest prefix of the image's repository. If a host has only one set of
     /// credentials, that set applies to all paths on the host.
-    pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
+    pub fn for_image<'a>(credentials: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
         let repository = Self::repository_of(image)?;
-        let of_host: Vec<&Self> =
-            all.filter(|credential| host_of(&credential.registry) == host_of(&repository)).collect();
+        let host_credentials: Vec<&Self> =
+            credentials.filter(|credential| host_of(&credential.registry) == host_of(&repository)).collect();
         let covers = |credential: &&Self| {
-            of_host.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", credential.registry))
+            host_credentials.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", credential.registry))
         };
-        of_host.iter().copied().filter(covers).max_by_key(|credential| credential.registry.len())
+        host_credentials.iter().copied().filter(covers).max_by_key(|credential| credential.registry.len())
     }
 }
 
@@ -112,14 +112,12 @@ mod tests {
 
     #[test]
     fn pull_uses_the_longest_path_and_never_another_hosts_credentials() {
-        let all =
-            ["https://index.docker.io/v1/", "R.example/a/", "r.example/a/b?x", "one.example:5000/team"].map(|given| {
-                RegistryCredential {
-                    registry: RegistryCredential::key_of(given).unwrap(),
-                    username: String::new(),
-                    password: EncryptedValue { epoch: 1, bytes: String::new() },
-                    updated_at_ms: 0,
-                }
+        let credentials = ["https://index.docker.io/v1/", "R.example/a/", "r.example/a/b?x", "one.example:5000/team"]
+            .map(|input| RegistryCredential {
+                registry: RegistryCredential::key_of(input).unwrap(),
+                username: String::new(),
+                password: EncryptedValue { epoch: 1, bytes: String::new() },
+                updated_at_ms: 0,
             });
         for (image, key) in [
             ("nginx:1", Some("docker.io")),
@@ -131,7 +129,7 @@ mod tests {
             ("Host/x", None),
         ] {
             assert_eq!(
-                RegistryCredential::for_image(all.iter(), image).map(|credential| credential.registry.as_str()),
+                RegistryCredential::for_image(credentials.iter(), image).map(|credential| credential.registry.as_str()),
                 key,
                 "{image}"
             );

@@ -23,7 +23,9 @@ impl DashboardSite {
     /// The dashboard takes precedence over a wildcard route. But if that route's service terminates TLS, a browser may
     /// reuse the connection for every name in the certificate.
     pub fn collides_with(&self, domain: &Domain, tls: RouteTls) -> bool {
-        self.domain.as_ref().is_some_and(|own| own == domain || (tls == RouteTls::Passthrough && domain.covers(own)))
+        self.domain.as_ref().is_some_and(|dashboard_domain| {
+            dashboard_domain == domain || (tls == RouteTls::Passthrough && domain.covers(dashboard_domain))
+        })
     }
 }
 

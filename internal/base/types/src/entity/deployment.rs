@@ -39,12 +39,12 @@ pub struct Deployment {
 impl Deployment {
     /// Returns the desired replica count for a service of the active revision.
     pub fn replicas_of(&self, name: &ServiceName, service: &ServiceSpec) -> u32 {
-        let chosen = self.autoscaled.get(name).copied().unwrap_or(1);
-        service.autoscaling().map_or(service.replicas, |limits| chosen.max(limits.min).min(limits.max))
+        let autoscaled_count = self.autoscaled.get(name).copied().unwrap_or(1);
+        service.autoscaling().map_or(service.replicas, |limits| autoscaled_count.max(limits.min).min(limits.max))
     }
 
     /// Returns the latest revision in which every replica ran, excluding the active revision.
-    pub fn last_other_that_ran(&self) -> Option<u64> {
+    pub fn previous_working_revision(&self) -> Option<u64> {
         self.outcomes.ran.iter().copied().rfind(|revision| *revision != self.active_revision)
     }
 }

@@ -199,8 +199,8 @@ impl DeploymentRevision {
     /// Restores the values that [`DeploymentRevision::take_texts`] removed.
     pub fn put_texts(&mut self, texts: RevisionTexts) {
         let RevisionTexts { jaco_yaml, compose_yaml, mut services, routes, values } = texts;
-        self.secret_values().zip(values).for_each(|(place, secret)| *place = secret);
-        self.route_secrets().zip(routes).for_each(|(place, secret)| *place = secret);
+        self.secret_values().zip(values).for_each(|(field, secret)| *field = secret);
+        self.route_secrets().zip(routes).for_each(|(field, secret)| *field = secret);
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {
             service.sealed_hash = None;
             service.container.put_texts(services.remove(name).unwrap_or_default());

@@ -72,8 +72,8 @@ impl PushedImage {
 
     /// Returns the identity, with the permissions that it had at push time.
     pub fn pusher(&self) -> Requester {
-        let rights = Permissions { role: self.role, allows_privileged: self.allows_privileged };
-        Requester { identity: self.identity.clone(), permissions: rights, deployments: self.deployments.clone() }
+        let permissions = Permissions { role: self.role, allows_privileged: self.allows_privileged };
+        Requester { identity: self.identity.clone(), permissions, deployments: self.deployments.clone() }
     }
 
     /// Whether an identity with this limit may see and remove the image.

@@ -20,8 +20,8 @@ pub struct SequenceNumber {
 impl SequenceNumber {
     /// Whether a disk at this sequence number is behind `committed`, or has diverged from it. `committed` is a sequence
     /// number that the cluster recorded for the disk's node.
-    pub fn lacks(self, known: SequenceNumber) -> bool {
-        known.count > self.count || (known.count == self.count && known.id != self.id)
+    pub fn lacks(self, committed: SequenceNumber) -> bool {
+        committed.count > self.count || (committed.count == self.count && committed.id != self.id)
     }
 }
 
@@ -49,7 +49,7 @@ pub struct NodeMark {
 
 impl NodeMark {
     /// Creates the record for a node that has no sequence number yet.
-    pub fn unmarked(node: NodeId) -> Self {
+    pub fn initial(node: NodeId) -> Self {
         NodeMark { node, mark: SequenceNumber::default(), address: String::new(), data_waits: false, is_ahead: false }
     }
 

@@ -47,7 +47,7 @@ impl AddressBlock {
     pub const PREFIX: u8 = 24;
 
     /// Returns the range of the block that contains this subnet.
-    pub fn around(subnet: Ipv4Net) -> Ipv4Net {
+    pub fn containing(subnet: Ipv4Net) -> Ipv4Net {
         Ipv4Net::new_assert(subnet.network(), Self::PREFIX).trunc()
     }
 }

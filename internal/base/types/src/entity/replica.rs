@@ -159,7 +159,7 @@ pub struct Endpoint {
 
 /// The container of the previous generation, while it still serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outgoing {
+pub struct OutgoingContainer {
     /// The container's generation; 0 if unknown.
     pub generation: u64,
     /// The Docker container ID.
@@ -212,7 +212,7 @@ impl FailureHistory {
 
     /// Records an OOM kill, unless it is a duplicate.
     pub fn record_oom_kill(&mut self, at_ms: u64) {
-        if self.memory_kills_ms.iter().all(|known| known.abs_diff(at_ms) >= Self::DEDUP_WINDOW_MS) {
+        if self.memory_kills_ms.iter().all(|recorded_ms| recorded_ms.abs_diff(at_ms) >= Self::DEDUP_WINDOW_MS) {
             self.memory_kills_ms.push(at_ms);
             self.memory_kills_ms.drain(..self.memory_kills_ms.len().saturating_sub(Self::MAX_OOM_KILLS));
         }
@@ -257,7 +257,7 @@ pub struct ReplicaObserved {
     pub endpoints: Vec<Endpoint>,
     /// The container that is being replaced, while it still serves.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub outgoing: Option<Outgoing>,
+    pub outgoing: Option<OutgoingContainer>,
     /// The state of the health verification; `None` if it has passed or there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<VerificationState>,
@@ -326,8 +326,8 @@ impl ReplicaObserved {
     /// scheduler's write and the node's next report.
     pub fn serving(&self, desired: &ReplicaDesired) -> Option<(Option<&str>, &[Endpoint])> {
         let reported = (self.container_id.as_deref(), self.endpoints.as_slice());
-        let runs = self.state == ReplicaState::Running && !self.endpoints.is_empty();
-        if self.generation == desired.generation && runs && (self.trial.is_none() || self.outgoing.is_none()) {
+        let is_running = self.state == ReplicaState::Running && !self.endpoints.is_empty();
+        if self.generation == desired.generation && is_running && (self.trial.is_none() || self.outgoing.is_none()) {
             return Some(reported);
         }
         if let Some(outgoing) = &self.outgoing {
@@ -335,6 +335,6 @@ impl ReplicaObserved {
         }
         // The node has not reported the new generation yet. If the replica was rescheduled, skip its old container:
         // that node may be down.
-        (self.generation < desired.generation && self.node == desired.node && runs).then_some(reported)
+        (self.generation < desired.generation && self.node == desired.node && is_running).then_some(reported)
     }
 }

@@ -41,14 +41,14 @@ pub enum Visibility {
     /// Only clients on the control socket. The records contain manifests with their secrets.
     ControlSocket,
     /// Any client with read permission.
-    Shown,
+    Readable,
 }
 
 /// The rules for one record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindRules {
     /// The role that an operator needs to change records of this kind.
-    pub changed_by: Role,
+    pub write_role: Role,
     /// Which clients may read records of this kind.
     pub visibility: Visibility,
     /// The daemon components that a change wakes immediately. Others may read the record on their own schedule.
@@ -60,29 +60,29 @@ impl Kind {
     pub const fn rules(self) -> KindRules {
         use Component::{Access, Certificate, Discovery, Files, Ingress, Issuer, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer, Viewer};
-        use Visibility::{ControlSocket, Hidden, Shown};
+        use Visibility::{ControlSocket, Hidden, Readable};
 
-        let (changed_by, visibility, wakes): (Role, Visibility, &[Component]) = match self {
-            Kind::ClusterMeta => (Admin, Shown, &[Files, Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
-            Kind::Node => (Admin, Shown, &[Files, Scheduler, Membership, Access, Certificate, Discovery]),
-            Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
-            Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
-            Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
+        let (write_role, visibility, wakes): (Role, Visibility, &[Component]) = match self {
+            Kind::ClusterMeta => (Admin, Readable, &[Files, Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
+            Kind::Node => (Admin, Readable, &[Files, Scheduler, Membership, Access, Certificate, Discovery]),
+            Kind::NodeStatus => (Admin, Readable, &[Scheduler, Membership, Ingress, Discovery]),
+            Kind::NodeSchedulability => (Admin, Readable, &[Scheduler, Membership]),
+            Kind::NodeOperation => (Admin, Readable, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
-            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery, Component::Sandboxes]),
+            Kind::Deployment => (Deployer, Readable, &[Files, Scheduler, Ingress, Discovery, Component::Sandboxes]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Files, Scheduler, Ingress, Rotation]),
-            Kind::Rollout | Kind::Job => (Deployer, Shown, &[Scheduler]),
-            Kind::RevisionCounter => (Deployer, Shown, &[]),
-            Kind::Route => (Deployer, Shown, &[Ingress, Issuer]),
-            Kind::PortRoute => (Deployer, Shown, &[Ingress]),
-            Kind::Claim => (Deployer, Shown, &[]),
-            Kind::ReplicaDesired => (Deployer, Shown, &[Files, Scheduler, Membership, Ingress, Discovery]),
-            Kind::ReplicaObserved => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
-            Kind::ExclusiveSlot => (Admin, Shown, &[Scheduler]),
-            Kind::Subnet => (Admin, Shown, &[Discovery]),
-            Kind::AddressBlock => (Admin, Shown, &[Discovery]),
-            Kind::MeshPeer => (Admin, Shown, &[Ingress, Discovery]),
-            Kind::ExternalNetwork => (Admin, Shown, &[]),
+            Kind::Rollout | Kind::Job => (Deployer, Readable, &[Scheduler]),
+            Kind::RevisionCounter => (Deployer, Readable, &[]),
+            Kind::Route => (Deployer, Readable, &[Ingress, Issuer]),
+            Kind::PortRoute => (Deployer, Readable, &[Ingress]),
+            Kind::Claim => (Deployer, Readable, &[]),
+            Kind::ReplicaDesired => (Deployer, Readable, &[Files, Scheduler, Membership, Ingress, Discovery]),
+            Kind::ReplicaObserved => (Admin, Readable, &[Scheduler, Membership, Ingress, Discovery]),
+            Kind::ExclusiveSlot => (Admin, Readable, &[Scheduler]),
+            Kind::Subnet => (Admin, Readable, &[Discovery]),
+            Kind::AddressBlock => (Admin, Readable, &[Discovery]),
+            Kind::MeshPeer => (Admin, Readable, &[Ingress, Discovery]),
+            Kind::ExternalNetwork => (Admin, Readable, &[]),
             Kind::ManagedCertificate => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
             Kind::CustomCertificate => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
             Kind::AcmeAccount => (Admin, Hidden, &[Rotation]),
@@ -106,7 +106,7 @@ impl Kind {
             Kind::Preview => (Deployer, Hidden, &[Component::Previews, Scheduler]),
             Kind::Sandbox => (Role::Sandbox, Hidden, &[Component::Sandboxes, Rotation]),
         };
-        KindRules { changed_by, visibility, wakes }
+        KindRules { write_role, visibility, wakes }
     }
 
     /// Whether a change to a record of this kind wakes the component.

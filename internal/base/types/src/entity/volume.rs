@@ -127,7 +127,7 @@ impl VolumeCopy {
 
     /// The generation of a copy that was imported from Docker Compose. An operator selected that copy, so even services
     /// that mount the volume read-only must run on its node.
-    pub const FROM_COMPOSE: u64 = 1;
+    pub const COMPOSE_IMPORT_GENERATION: u64 = 1;
 
     /// Creates a valid copy that has not been used yet.
     pub fn new(volume: String, node: NodeId, deployment: DeploymentName, source: String) -> Self {
@@ -241,7 +241,7 @@ impl VolumeCopy {
     pub fn is_mounted_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
-            && self.is_for(spec, &replica.service)
+            && self.belongs_to_service(spec, &replica.service)
     }
 
     /// Whether this is an anonymous volume or a file that the service would mount, in the replica with the owner's
@@ -249,7 +249,7 @@ impl VolumeCopy {
     ///
     /// A file is identified by its project path, so a renamed service still finds it. An anonymous volume is identified
     /// by its service, so no other service can inherit it.
-    pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
+    pub fn belongs_to_service(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
         let Some(owner) = self.owner().filter(|owner| self.deployment == spec.name && !owner.index.is_run()) else {
             return false;
         };
@@ -335,7 +335,7 @@ impl DeploymentSpec {
     pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
         let volume = self.volumes.get(key);
         let path = volume.and_then(|volume| Some(volume.project.as_ref()?.path.as_str()));
-        path.or_else(|| volume?.literal_name.as_deref().map(crate::given_volume_name)).unwrap_or(key.as_str())
+        path.or_else(|| volume?.literal_name.as_deref().map(crate::declared_volume_name)).unwrap_or(key.as_str())
     }
 
     /// Whether the Docker volume itself stores the data: it is neither external, nor a mount of a network share or a

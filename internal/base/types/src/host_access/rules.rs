@@ -111,8 +111,8 @@ pub(super) fn is_engine_socket(path: &str) -> bool {
 }
 
 /// Whether mounts that the container creates propagate to the node.
-pub(super) fn is_shared_propagation(word: &str) -> bool {
-    !["private", "rprivate", "slave", "rslave"].contains(&word)
+pub(super) fn is_shared_propagation(name: &str) -> bool {
+    !["private", "rprivate", "slave", "rslave"].contains(&name)
 }
 
 /// Whether a subpath could escape its volume.
@@ -121,8 +121,8 @@ pub(super) fn escapes_volume(subpath: &str) -> bool {
 }
 
 pub(super) fn are_safe_tmpfs_options(options: &str) -> bool {
-    let mut words = options.split(',').map(|option| option.split('=').next().unwrap_or_default());
-    words.all(|word| word.is_empty() || TMPFS_OPTIONS.contains(&word))
+    let mut names = options.split(',').map(|option| option.split('=').next().unwrap_or_default());
+    names.all(|name| name.is_empty() || TMPFS_OPTIONS.contains(&name))
 }
 
 /// Whether every container has this capability by default. Like Docker, ignores case and an optional `CAP_` prefix.
@@ -134,10 +134,10 @@ pub(super) fn is_default_capability(name: &str) -> bool {
 /// Whether this sysctl is namespaced per container. Names that conceal a path, such as `net./../kernel.core_pattern`,
 /// do not count.
 pub(super) fn is_namespaced_sysctl(name: &str) -> bool {
-    let is_plain =
+    let is_valid_segment =
         |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
-    let is_own = name.starts_with("net.") || name.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&name);
-    is_own && name.split('.').all(is_plain)
+    let is_namespaced = name.starts_with("net.") || name.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&name);
+    is_namespaced && name.split('.').all(is_valid_segment)
 }
 
 /// Whether a ulimit lets the container's processes take priority over the host's.

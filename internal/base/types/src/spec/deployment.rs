@@ -55,16 +55,16 @@ impl DeploymentSpec {
         if service.container.network_mode != NetworkMode::Networks {
             return Vec::new();
         }
-        let mut named = service.container.networks.clone();
-        if named.is_empty() {
-            named.extend(NetworkName::new("default").map(|key| (key, NetworkAttachment::default())));
+        let mut attachments = service.container.networks.clone();
+        if attachments.is_empty() {
+            attachments.extend(NetworkName::new("default").map(|key| (key, NetworkAttachment::default())));
         }
         let join = |(key, attachment): (NetworkName, NetworkAttachment)| {
             let scope =
                 attachment.external.as_ref().map_or_else(|| NetworkScope::of(&self.name, &key), NetworkScope::external);
             JoinedNetwork { key, scope, attachment }
         };
-        let mut joined: Vec<JoinedNetwork> = named.into_iter().map(join).collect();
+        let mut joined: Vec<JoinedNetwork> = attachments.into_iter().map(join).collect();
         joined.sort_by_key(|JoinedNetwork { key, attachment, .. }| {
             let is_internal = self.networks.get(key).is_some_and(|network| network.internal);
             (is_internal, std::cmp::Reverse((attachment.gw_priority, attachment.priority)))
@@ -214,7 +214,7 @@ impl ServiceSpec {
     /// Returns the hash of everything that requires a new container when it changes: the container's settings and the
     /// restart count. Encryption does not change it.
     pub fn hash(&self) -> SpecHash {
-        let hash = self.container_hash().restarted(self.restarts).reserving(&self.generic_resources);
+        let hash = self.container_hash().with_restarts(self.restarts).with_generic_resources(&self.generic_resources);
         match self.templates {
             None => hash,
             Some(Templates::Identity) => hash.with_templates(0),
@@ -290,7 +290,7 @@ pub enum Placement {
 
 impl Placement {
     /// Whether the manifest leaves the choice of nodes to the scheduler.
-    pub fn is_free(&self) -> bool {
+    pub fn is_automatic(&self) -> bool {
         match self {
             Placement::Spread | Placement::Pack => true,
             Placement::Hosts(_) | Placement::Global => false,

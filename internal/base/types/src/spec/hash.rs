@@ -28,7 +28,7 @@ impl SpecHash {
 
     /// Mixes in the `jaco restart` count. A count of 0 leaves the hash unchanged.
     #[must_use]
-    pub(super) fn restarted(self, restarts: u32) -> Self {
+    pub(super) fn with_restarts(self, restarts: u32) -> Self {
         if restarts == 0 {
             return self;
         }
@@ -43,7 +43,7 @@ impl SpecHash {
 
     /// Mixes in the generic resources. Different amounts may require a different node, so they trigger a rollout.
     #[must_use]
-    pub(super) fn reserving(self, amounts: &crate::Amounts) -> Self {
+    pub(super) fn with_generic_resources(self, amounts: &crate::Amounts) -> Self {
         amounts.iter().fold(self, |hash, (name, amount)| SpecHash::digest(format!("{hash} {name} {amount}").as_bytes()))
     }
 

@@ -31,7 +31,7 @@ pub fn repository_and_tag(image: &str) -> (&str, &str) {
 }
 
 /// Returns the OCI name of the architecture that this binary was built for.
-pub fn own_architecture() -> &'static str {
+pub fn local_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -56,11 +56,11 @@ impl ContainerSpec {
     /// Whether `image` is a name, with or without a tag, that can be resolved at a registry. The allowed characters are
     /// restricted, because the reference becomes part of a URL.
     pub fn is_tag_reference(&self) -> bool {
-        let is_plain = |part: &str| {
+        let is_valid_component = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && part.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
         };
-        self.image.split('/').all(is_plain) && !self.image.starts_with("sha256:")
+        self.image.split('/').all(is_valid_component) && !self.image.starts_with("sha256:")
     }
 
     /// Returns the digest that identifies the image on every node: the digest that the tag resolved to, or else the one
@@ -72,11 +72,11 @@ impl ContainerSpec {
                 .strip_prefix("sha256:")
                 .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|c| c.is_ascii_hexdigit()))
         };
-        let written = self.image.split_once('@').map(|(_, digest)| digest).filter(is_sha256);
+        let explicit_digest = self.image.split_once('@').map(|(_, digest)| digest).filter(is_sha256);
         if self.platform.is_some() {
             return self.digest.as_deref();
         }
-        self.digest.as_deref().or(written)
+        self.digest.as_deref().or(explicit_digest)
     }
 
     fn repository(&self) -> &str {
@@ -92,8 +92,8 @@ impl ContainerSpec {
     pub fn engine_image(&self) -> String {
         let Some(digest) = self.pinned_digest() else { return self.image.clone() };
         // Keep the name recognizable in `docker ps`, using only the characters that Docker allows.
-        let last = self.repository().rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
-        let words = last.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let basename = self.repository().rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+        let words = basename.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         format!("{INTERNAL_REGISTRY}/{}:{}", Vec::from_iter(words).join("-"), digest.replace(':', "-"))
     }
 }
@@ -138,10 +138,10 @@ mod tests {
     fn pinned_image_has_an_internal_docker_name() {
         assert_eq!(container("r:5000/a/My_app.:1").engine_image(), "jaco.internal/my-app:sha256-ab");
         let hex = "0".repeat(64);
-        let written = ContainerSpec { image: format!("r/app:1@sha256:{hex}"), ..Default::default() };
-        assert_eq!(written.engine_image(), format!("jaco.internal/app:sha256-{hex}"));
-        assert_eq!(written.registry_image(), format!("r/app@sha256:{hex}"));
-        let emulated = ContainerSpec { platform: Some("linux/arm64".to_owned()), ..written };
+        let explicit_digest = ContainerSpec { image: format!("r/app:1@sha256:{hex}"), ..Default::default() };
+        assert_eq!(explicit_digest.engine_image(), format!("jaco.internal/app:sha256-{hex}"));
+        assert_eq!(explicit_digest.registry_image(), format!("r/app@sha256:{hex}"));
+        let emulated = ContainerSpec { platform: Some("linux/arm64".to_owned()), ..explicit_digest };
         assert_eq!(emulated.engine_image(), emulated.image);
     }
 

@@ -61,7 +61,7 @@ impl DeploymentSpec {
 
     /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::PROJECTS_LEVEL`].
     pub fn needs_projects_level(&self) -> bool {
-        let is_new = |service: &ServiceSpec| {
+        let needs_level = |service: &ServiceSpec| {
             service.restart != RestartMode::Always
                 || !is_default(&service.restart_limits)
                 || !is_default(&service.node_rules)
@@ -70,7 +70,7 @@ impl DeploymentSpec {
                 || service.container.project_mounts().next().is_some()
         };
         !self.secrets.is_empty()
-            || self.services.values().any(is_new)
+            || self.services.values().any(needs_level)
             || self.volumes.values().any(|volume| volume.project.is_some() || !volume.driver_opts.is_empty())
     }
 

@@ -6,7 +6,7 @@ use crate::ReplaceOrder;
 impl ServiceSpec {
     /// Returns the reason why the old and new containers of a replica cannot run at the same time, or `None` if they
     /// can.
-    pub fn overlap_obstacle(&self) -> Option<&'static str> {
+    pub fn start_first_blocker(&self) -> Option<&'static str> {
         let container = &self.container;
         let has_fixed_address =
             container.networks.values().any(|network| network.ipv4_address.is_some() || network.ipv6_address.is_some());
@@ -30,7 +30,7 @@ impl ServiceSpec {
     pub fn replace_order(&self, requested: Option<ReplaceOrder>) -> ReplaceOrder {
         let has_data = self.is_stateful() || self.container.volumes_from.iter().any(|volumes| !volumes.read_only);
         match requested {
-            _ if self.overlap_obstacle().is_some() => ReplaceOrder::StopFirst,
+            _ if self.start_first_blocker().is_some() => ReplaceOrder::StopFirst,
             Some(order) => order,
             None if has_data => ReplaceOrder::StopFirst,
             None => ReplaceOrder::StartFirst,
@@ -39,7 +39,7 @@ impl ServiceSpec {
 
     /// Returns the order in which a replica is rescheduled to another node. An explicit `order: start-first` is
     /// ignored, because the replica's data does not move with it.
-    pub fn move_order(&self) -> ReplaceOrder {
+    pub fn reschedule_order(&self) -> ReplaceOrder {
         self.replace_order(self.update_config.order.filter(|order| *order == ReplaceOrder::StopFirst))
     }
 }

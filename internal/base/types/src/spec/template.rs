@@ -53,15 +53,15 @@ impl Placeholder {
     }
 
     /// Returns `text` with each placeholder replaced by its value.
-    pub fn fill(text: &str, value: impl Fn(Placeholder) -> String) -> String {
-        let mut filled = String::new();
-        let mut done = 0;
+    pub fn expand(text: &str, value: impl Fn(Placeholder) -> String) -> String {
+        let mut expanded = String::new();
+        let mut consumed = 0;
         for (range, placeholder) in Self::find(text) {
-            filled += &text[done..range.start];
-            filled += &value(placeholder);
-            done = range.end;
+            expanded += &text[consumed..range.start];
+            expanded += &value(placeholder);
+            consumed = range.end;
         }
-        filled + &text[done..]
+        expanded + &text[consumed..]
     }
 
     /// Returns the placeholder's canonical name.
@@ -76,8 +76,8 @@ impl Placeholder {
             // A standby replica's ID has a suffix.
             Placeholder::Id => replica.id.to_string(),
             Placeholder::Peers => {
-                let others = (0..replicas).filter(|other| ReplicaIndex::Index(*other) != *index);
-                Vec::from_iter(others.map(|other| format!("{deployment}-{service}-{other}"))).join(",")
+                let peers = (0..replicas).filter(|other| ReplicaIndex::Index(*other) != *index);
+                Vec::from_iter(peers.map(|other| format!("{deployment}-{service}-{other}"))).join(",")
             }
             Placeholder::Index
             | Placeholder::Slot
@@ -119,7 +119,7 @@ impl Placeholder {
     }
 
     /// Whether `text` expands differently for replicas of one service on the same node.
-    pub fn is_numbered(text: &str) -> bool {
+    pub fn varies_by_replica(text: &str) -> bool {
         Self::find(text).any(|(_, found)| matches!(found, Placeholder::Index | Placeholder::Slot | Placeholder::Id))
     }
 }
@@ -132,8 +132,8 @@ impl ContainerSpec {
             Mount::Volume { subpath, target, .. } => [subpath.as_mut(), Some(target)],
             Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => [None, None],
         });
-        let words = self.command.iter_mut().chain(&mut self.entrypoint).flatten();
-        words
+        let arguments = self.command.iter_mut().chain(&mut self.entrypoint).flatten();
+        arguments
             .chain(self.environment.values_mut())
             .chain(self.labels.values_mut())
             .chain(&mut self.hostname)
@@ -158,19 +158,19 @@ impl DeploymentSpec {
     }
 
     /// Expands the placeholders in a service and in volume names with the values of a replica.
-    pub fn fill_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
+    pub fn expand_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
         let replicas =
             self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
         let texts = self.services.get_mut(service).into_iter().flat_map(|service| service.container.template_texts());
         for text in texts.chain(self.volumes.values_mut().filter_map(|volume| volume.literal_name.as_mut())) {
-            *text = Placeholder::fill(text, |placeholder| placeholder.value(replica, replicas));
+            *text = Placeholder::expand(text, |placeholder| placeholder.value(replica, replicas));
         }
     }
 
     /// Returns a volume's Docker name with only the deployment-specific parts expanded. Two deployments can therefore
     /// use the same name template and still have different patterns.
     pub fn volume_pattern(&self, key: &VolumeName) -> String {
-        Placeholder::fill(&self.engine_volume(key), |placeholder| match placeholder {
+        Placeholder::expand(&self.engine_volume(key), |placeholder| match placeholder {
             Placeholder::Deployment => self.name.to_string(),
             Placeholder::Id => format!("{}-{{{{ .Replica.ID }}}}", self.name),
             other => format!("{{{{ {} }}}}", other.name()),
@@ -183,9 +183,9 @@ impl DeploymentSpec {
     }
 
     /// Returns a path or volume name, expanded as for the replica's container.
-    pub fn filled_for(&self, replica: &ReplicaDesired, text: &str) -> String {
+    pub fn expand_for(&self, replica: &ReplicaDesired, text: &str) -> String {
         let first = replica.is_run().then(|| self.first_replica(replica));
-        Placeholder::fill(text, |placeholder| placeholder.value(first.as_ref().unwrap_or(replica), 0))
+        Placeholder::expand(text, |placeholder| placeholder.value(first.as_ref().unwrap_or(replica), 0))
     }
 }
 
@@ -195,10 +195,10 @@ mod tests {
 
     #[test]
     fn only_known_placeholders_are_filled() {
-        let fill = |text| Placeholder::fill(text, |placeholder| format!("<{placeholder:?}>"));
-        assert_eq!(fill("ä{{ .Replica.Index }}-{{{.Task.Slot}}}"), "ä<Index>-{<Slot>}");
+        let expand = |text| Placeholder::expand(text, |placeholder| format!("<{placeholder:?}>"));
+        assert_eq!(expand("ä{{ .Replica.Index }}-{{{.Task.Slot}}}"), "ä<Index>-{<Slot>}");
         for text in ["{{.ID}}", "{{ .Replica.Indexes }}", "{{ .Replica.ID", "{{{{}}", "{{ index .Labels \"a\" }}"] {
-            assert_eq!(fill(text), text);
+            assert_eq!(expand(text), text);
         }
     }
 
@@ -207,7 +207,7 @@ mod tests {
         jaco_fuzz::fuzz(["a-{{.Task.Slot}}-{{ .Node.Hostname }}ä{{", "{{.Service.Name}}}}"], |data| {
             let text = String::from_utf8_lossy(data);
             let replaced: usize = Placeholder::find(&text).map(|(range, _)| range.len()).sum();
-            assert_eq!(Placeholder::fill(&text, |_| String::new()).len(), text.len() - replaced);
+            assert_eq!(Placeholder::expand(&text, |_| String::new()).len(), text.len() - replaced);
         });
     }
 }

@@ -44,9 +44,9 @@ impl ContainerSpec {
     /// Invariant: every setting that affects placement or host access remains. The scheduler and the host access check
     /// therefore reach the same result with or without these values.
     pub fn take_texts(&mut self) -> ContainerTexts {
-        let (own, labels) =
+        let (jaco_labels, labels) =
             std::mem::take(&mut self.labels).into_iter().partition(|(name, _)| name.starts_with(JACO_LABEL_PREFIX));
-        self.labels = own;
+        self.labels = jaco_labels;
         let health_test = self.healthcheck.as_mut().and_then(|check| match &check.test {
             // Keep the kind of check without its command, so that the spec still shows that there is a check.
             HealthTest::Command(_) => Some(std::mem::replace(&mut check.test, HealthTest::Command(Vec::new()))),
@@ -69,14 +69,14 @@ impl ContainerSpec {
     /// Whether a command, environment variable, label or log option contains `text`.
     pub fn has_text(&self, text: &str) -> bool {
         let arguments = self.command.iter().chain(&self.entrypoint).flatten();
-        let checked: &[String] = match self.healthcheck.as_ref().map(|check| &check.test) {
+        let health_command: &[String] = match self.healthcheck.as_ref().map(|check| &check.test) {
             Some(HealthTest::Command(arguments)) => arguments,
             Some(HealthTest::Shell(line)) => std::slice::from_ref(line),
             Some(HealthTest::Image | HealthTest::None) | None => &[],
         };
         let options = self.logging.iter().flat_map(|logging| logging.options.values());
         let mut texts =
-            arguments.chain(checked).chain(self.environment.values()).chain(self.labels.values()).chain(options);
+            arguments.chain(health_command).chain(self.environment.values()).chain(self.labels.values()).chain(options);
         texts.any(|value| value.contains(text))
     }
 

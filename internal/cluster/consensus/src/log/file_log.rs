@@ -14,10 +14,10 @@ use std::time::Duration;
 use prost::Message;
 
 use super::frame::read_frame;
-use super::index::{Found, Location};
+use super::index::{Location, Lookup};
 use super::record::{LogEntry, LogId, Record, RecordKind};
-use super::recovery::{LogOpenError, Recovered, Unproven, recover};
-use super::rewrite::{clear, rewrite_range};
+use super::recovery::{LogOpenError, Recovered, UnconfirmedRange, recover};
+use super::rewrite::{clear_torn_write, rewrite_range};
 use super::segment::{FORMAT_VERSION, SegmentHeader, create_segment, open_for_write, segment_path};
 use super::shared::{Memory, Shared};
 use super::space::{Space, SpaceOptions};
@@ -83,17 +83,17 @@ impl FileLog {
     /// data is an error, and nothing on disk is changed in that case. Data that may exist only in the page cache is
     /// rewritten.
     pub fn open(options: FileLogOptions) -> Result<FileLog, LogOpenError> {
-        let failed = |source| LogOpenError::Io { path: options.directory.clone(), source };
-        jaco_fs::create_directory(&options.directory, 0o700).map_err(failed)?;
+        let io_error = |source| LogOpenError::Io { path: options.directory.clone(), source };
+        jaco_fs::create_directory(&options.directory, 0o700).map_err(io_error)?;
         let recovered = match recover(&options.directory, options.incarnation)? {
             Some(recovered) => recovered,
             None => {
-                create_segment(&options.directory, header(&options, 0)).map_err(failed)?;
+                create_segment(&options.directory, header(&options, 0)).map_err(io_error)?;
                 recover(&options.directory, options.incarnation)?
                     .ok_or_else(|| LogOpenError::Missing { path: segment_path(&options.directory, 0) })?
             }
         };
-        remove_temporary_files(&options.directory).map_err(failed)?;
+        remove_temporary_files(&options.directory).map_err(io_error)?;
         let path = segment_path(&options.directory, recovered.active);
         let file = open_active(&options, &path, &recovered).map_err(|source| LogOpenError::Io { path, source })?;
         FileLog::start(options, recovered, file)
@@ -101,12 +101,12 @@ impl FileLog {
     }
 
     fn start(options: FileLogOptions, recovered: Recovered, file: File) -> io::Result<FileLog> {
-        let wanted = (!recovered.has_next_segment).then_some(recovered.active + 1);
+        let segment_to_create = (!recovered.has_next_segment).then_some(recovered.active + 1);
         let memory =
             Memory { index: recovered.index, vote: recovered.heading.vote, committed: recovered.heading.committed };
         let shared = Arc::new(Shared {
             memory: Mutex::new(memory),
-            space: Space::new(wanted),
+            space: Space::new(segment_to_create),
             appended_bytes: AtomicU64::new(0),
             failure: OnceLock::new(),
             stopped: AtomicBool::new(false),
@@ -114,10 +114,10 @@ impl FileLog {
             tail: AtomicU64::new(recovered.tail.into()),
             size: AtomicU64::new(recovered.size),
             segments: AtomicU64::new(recovered.segments.len() as u64),
-            granted: AtomicU64::new(0),
+            reserved_bytes: AtomicU64::new(0),
             last_sync_nanos: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
-            io_since: Mutex::default(),
+            io_started_at: Mutex::default(),
         });
         let (sender, receiver) = channel();
         let writer = Writer {
@@ -126,7 +126,7 @@ impl FileLog {
             segment: recovered.active,
             size: recovered.size,
             tail: recovered.tail,
-            durable: recovered.tail,
+            durable_offset: recovered.tail,
             heading: recovered.heading,
             highest: recovered.segments,
             cache_bytes: options.cache_bytes,
@@ -179,10 +179,10 @@ fn header(options: &FileLogOptions, segment: u64) -> SegmentHeader {
 
 /// Opens the active segment for appending, after making all recovered data durable and clearing any torn tail.
 fn open_active(options: &FileLogOptions, path: &Path, recovered: &Recovered) -> io::Result<File> {
-    let Unproven { segment, from, to } = recovered.unproven;
+    let UnconfirmedRange { segment, from, to } = recovered.unconfirmed;
     rewrite_range(&open_for_write(&options.directory, segment)?, from.into(), to.into())?;
     let file = open_for_write(&options.directory, recovered.active)?;
-    if let Some(torn) = recovered.torn {
+    if let Some(torn) = recovered.torn_tail {
         tracing::warn!(
             file = %path.display(),
             offset = torn.offset,
@@ -190,7 +190,7 @@ fn open_active(options: &FileLogOptions, path: &Path, recovered: &Recovered) -> 
             "truncated an incomplete, unacknowledged write at the end of the Raft log"
         );
         let offset = u64::from(torn.offset);
-        clear(&file, offset, offset + torn.bytes.saturating_sub(1), recovered.size)?;
+        clear_torn_write(&file, offset, offset + torn.bytes.saturating_sub(1), recovered.size)?;
     }
     Ok(file)
 }
@@ -226,8 +226,8 @@ impl LogStorage for FileLog {
         found
             .into_iter()
             .map(|found| match found {
-                Found::Cached(entry) => Ok(entry),
-                Found::Stored(id, location) => self.read_stored(id, location, &mut file),
+                Lookup::Cached(entry) => Ok(entry),
+                Lookup::Stored(id, location) => self.read_stored(id, location, &mut file),
             })
             .collect()
     }
@@ -235,8 +235,8 @@ impl LogStorage for FileLog {
     fn read_from_memory(&self, range: Range<u64>, max_bytes: u64) -> Option<Vec<LogEntry>> {
         let found = self.shared.memory().index.find(range, max_bytes);
         let in_memory = |found| match found {
-            Found::Cached(entry) => Some(entry),
-            Found::Stored(..) => None,
+            Lookup::Cached(entry) => Some(entry),
+            Lookup::Stored(..) => None,
         };
         found.into_iter().map(in_memory).collect()
     }
@@ -277,21 +277,21 @@ impl LogStorage for FileLog {
         // The end of a segment counts as used, because the largest record might not fit into it.
         let unusable = self.options.max_record_bytes;
         let size = shared.size.load(Ordering::Acquire);
-        let mut ready = size.saturating_sub(shared.tail.load(Ordering::Acquire)).saturating_sub(unusable);
+        let mut available = size.saturating_sub(shared.tail.load(Ordering::Acquire)).saturating_sub(unusable);
         if shared.space.next_segment_ready() {
-            ready += self.options.segment_bytes.saturating_sub(unusable);
+            available += self.options.segment_bytes.saturating_sub(unusable);
         }
         let needed = bytes + self.options.reserve(kind);
-        let granted = shared.granted.fetch_add(bytes, Ordering::AcqRel);
-        if ready.saturating_sub(granted) >= needed {
+        let granted = shared.reserved_bytes.fetch_add(bytes, Ordering::AcqRel);
+        if available.saturating_sub(granted) >= needed {
             return ReserveOutcome::Granted;
         }
-        shared.granted.fetch_sub(bytes, Ordering::AcqRel);
+        shared.reserved_bytes.fetch_sub(bytes, Ordering::AcqRel);
         if full { ReserveOutcome::Full } else { ReserveOutcome::Wait }
     }
 
     fn release(&self, bytes: u64) {
-        self.shared.granted.fetch_sub(bytes, Ordering::AcqRel);
+        self.shared.reserved_bytes.fetch_sub(bytes, Ordering::AcqRel);
     }
 
     fn failure(&self) -> Option<String> {

@@ -20,7 +20,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JREC");
 #[derive(Debug)]
 pub(crate) struct Frame<'a> {
     /// Everything before this offset of the segment was on disk when the frame was written.
-    pub durable: u32,
+    pub durable_offset: u32,
     /// The encoded record.
     pub body: &'a [u8],
     /// Offset of the next frame.
@@ -28,18 +28,18 @@ pub(crate) struct Frame<'a> {
 }
 
 /// Appends one frame to `buffer`, whose first byte is at offset `base` in the segment.
-pub(crate) fn encode_frame(buffer: &mut Vec<u8>, segment: u64, base: u32, durable: u32, record: &Record) {
+pub(crate) fn encode_frame(buffer: &mut Vec<u8>, segment: u64, base: u32, durable_offset: u32, record: &Record) {
     let start = buffer.len();
     let offset = base + start as u32;
     buffer.resize(start + FRAME_HEADER, 0);
     // A vector grows as needed, so encoding into it cannot fail.
     let _ = record.encode(buffer);
     let length = (buffer.len() - start - FRAME_HEADER) as u32;
-    let crc = checksum(segment, offset, durable, &buffer[start + FRAME_HEADER..]);
+    let crc = checksum(segment, offset, durable_offset, &buffer[start + FRAME_HEADER..]);
     let header = &mut buffer[start..start + FRAME_HEADER];
     header[0..4].copy_from_slice(&MAGIC.to_le_bytes());
     header[4..8].copy_from_slice(&length.to_le_bytes());
-    header[8..12].copy_from_slice(&durable.to_le_bytes());
+    header[8..12].copy_from_slice(&durable_offset.to_le_bytes());
     header[12..16].copy_from_slice(&crc.to_le_bytes());
     buffer.resize(buffer.len().next_multiple_of(FRAME_ALIGN), 0);
 }
@@ -58,20 +58,20 @@ pub(crate) fn read_frame(content: &[u8], segment: u64, offset: usize, base: u32)
         return None;
     }
     let length = field(4)? as usize;
-    let durable = field(8)?;
+    let durable_offset = field(8)?;
     let crc = field(12)?;
     let body = content.get(offset + FRAME_HEADER..(offset + FRAME_HEADER).checked_add(length)?)?;
-    if crc != checksum(segment, base.checked_add(u32::try_from(offset).ok()?)?, durable, body) {
+    if crc != checksum(segment, base.checked_add(u32::try_from(offset).ok()?)?, durable_offset, body) {
         return None;
     }
-    Some(Frame { durable, body, next: (offset + FRAME_HEADER + length).next_multiple_of(FRAME_ALIGN) })
+    Some(Frame { durable_offset, body, next: (offset + FRAME_HEADER + length).next_multiple_of(FRAME_ALIGN) })
 }
 
-fn checksum(segment: u64, offset: u32, durable: u32, body: &[u8]) -> u32 {
+fn checksum(segment: u64, offset: u32, durable_offset: u32, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&segment.to_le_bytes());
     hasher.update(&offset.to_le_bytes());
-    hasher.update(&durable.to_le_bytes());
+    hasher.update(&durable_offset.to_le_bytes());
     hasher.update(&(body.len() as u32).to_le_bytes());
     hasher.update(body);
     hasher.finalize()

@@ -25,7 +25,7 @@ struct IndexedEntry {
 
 /// The result of an entry lookup.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum Lookup {
     /// The entry itself.
     Cached(LogEntry),
     /// Where to read the entry from.
@@ -112,7 +112,7 @@ impl Index {
 
     /// Records where entries were written, then evicts the oldest written entries until the cache fits into
     /// `cache_bytes`.
-    pub(crate) fn stored(&mut self, written: &[(LogId, Location)], cache_bytes: u64) {
+    pub(crate) fn mark_written(&mut self, written: &[(LogId, Location)], cache_bytes: u64) {
         for (id, location) in written {
             if let Some(slot) = self.slot_mut(id.index)
                 && slot.id == *id
@@ -140,14 +140,14 @@ impl Index {
     }
 
     /// Returns the entries in a range: as many as fit into about `max_bytes`, but at least one.
-    pub(crate) fn find(&self, range: Range<u64>, max_bytes: u64) -> Vec<Found> {
+    pub(crate) fn find(&self, range: Range<u64>, max_bytes: u64) -> Vec<Lookup> {
         let mut bytes = 0;
         let mut found = Vec::new();
         let skip = usize::try_from(range.start.saturating_sub(self.first)).unwrap_or(usize::MAX);
         for slot in self.slots.iter().skip(skip).take_while(|slot| slot.id.index < range.end) {
             let (size, item) = match (&slot.entry, slot.location) {
-                (Some(entry), _) => (entry.approximate_size(), Found::Cached(entry.clone())),
-                (None, Some(location)) => (u64::from(location.length), Found::Stored(slot.id, location)),
+                (Some(entry), _) => (entry.approximate_size(), Lookup::Cached(entry.clone())),
+                (None, Some(location)) => (u64::from(location.length), Lookup::Stored(slot.id, location)),
                 // Entries are evicted from the cache only after they have been written.
                 (None, None) => break,
             };

@@ -84,7 +84,7 @@ pub(crate) struct TornTail {
 
 /// A byte range of a segment that may exist only in the page cache, because no record proves that it is on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Unproven {
+pub(crate) struct UnconfirmedRange {
     /// The segment number.
     pub segment: u64,
     /// The start offset.
@@ -111,9 +111,9 @@ pub(crate) struct Recovered {
     /// Whether the segment after the active one already exists.
     pub has_next_segment: bool,
     /// The torn tail, which must be cleared before the next append.
-    pub torn: Option<TornTail>,
+    pub torn_tail: Option<TornTail>,
     /// The range that may not be on disk, and must be rewritten before the log relies on it.
-    pub unproven: Unproven,
+    pub unconfirmed: UnconfirmedRange,
 }
 
 /// Reads every segment in a directory. Returns `None` if there are none.
@@ -135,12 +135,12 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
     };
     let mut open: Option<OpenSegment> = None;
     let mut has_next_segment = false;
-    let mut unproven = Unproven { segment: first, from: SEGMENT_HEADER, to: SEGMENT_HEADER };
+    let mut unconfirmed = UnconfirmedRange { segment: first, from: SEGMENT_HEADER, to: SEGMENT_HEADER };
     for number in numbers {
         let path = segment_path(directory, number);
         let content = fs::read(&path).map_err(|source| LogOpenError::Io { path: path.clone(), source })?;
         let header = check_header(&path, &content, number, incarnation)?;
-        let unused = last_written(content.get(SEGMENT_HEADER as usize..).unwrap_or_default()).is_none();
+        let unused = last_nonzero_offset(content.get(SEGMENT_HEADER as usize..).unwrap_or_default()).is_none();
         match &open {
             Some(_) if unused && !has_next_segment => {
                 has_next_segment = true;
@@ -158,12 +158,12 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         let scan = replay.segment(&path, number, &content)?;
         // A segment receives its first record only after the previous segment has been fully synced.
         if scan.end > SEGMENT_HEADER {
-            unproven = Unproven { segment: number, from: scan.proven, to: scan.end };
+            unconfirmed = UnconfirmedRange { segment: number, from: scan.durable_offset, to: scan.end };
         }
         if !scan.sealed {
-            open = Some(OpenSegment { number, tail: scan.end, size: header.size, torn: scan.torn });
-        } else if let Some(torn) = scan.torn {
-            return Err(corrupt(path, torn.offset.into(), "unexpected data after the end of the segment"));
+            open = Some(OpenSegment { number, tail: scan.end, size: header.size, torn_tail: scan.torn_tail });
+        } else if let Some(torn_tail) = scan.torn_tail {
+            return Err(corrupt(path, torn_tail.offset.into(), "unexpected data after the end of the segment"));
         }
     }
     let Some(open) = open else {
@@ -179,8 +179,8 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         tail: open.tail,
         size: open.size,
         has_next_segment,
-        torn: open.torn,
-        unproven,
+        torn_tail: open.torn_tail,
+        unconfirmed,
     }))
 }
 
@@ -188,14 +188,14 @@ struct OpenSegment {
     number: u64,
     tail: u32,
     size: u64,
-    torn: Option<TornTail>,
+    torn_tail: Option<TornTail>,
 }
 
 fn list_segments(directory: &Path) -> Result<Vec<u64>, LogOpenError> {
-    let failed = |source| LogOpenError::Io { path: directory.to_owned(), source };
+    let io_error = |source| LogOpenError::Io { path: directory.to_owned(), source };
     let mut numbers = Vec::new();
-    for file in fs::read_dir(directory).map_err(failed)? {
-        numbers.extend(segment_number(&file.map_err(failed)?.path()));
+    for file in fs::read_dir(directory).map_err(io_error)? {
+        numbers.extend(segment_number(&file.map_err(io_error)?.path()));
     }
     numbers.sort_unstable();
     Ok(numbers)
@@ -238,9 +238,9 @@ fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> R
 struct Scan {
     end: u32,
     /// The records prove that everything before this offset is on disk.
-    proven: u32,
+    durable_offset: u32,
     sealed: bool,
-    torn: Option<TornTail>,
+    torn_tail: Option<TornTail>,
 }
 
 struct Replay<'a> {
@@ -256,8 +256,8 @@ struct Replay<'a> {
 impl Replay<'_> {
     fn segment(&mut self, path: &Path, number: u64, content: &[u8]) -> Result<Scan, LogOpenError> {
         let mut offset = SEGMENT_HEADER as usize;
-        let mut proven = SEGMENT_HEADER;
-        let mut highest = 0;
+        let mut durable_offset = SEGMENT_HEADER;
+        let mut max_index = 0;
         let mut sealed = false;
         while !sealed && let Some(frame) = read_frame(content, number, offset, 0) {
             let record = Record::decode(frame.body)
@@ -266,16 +266,21 @@ impl Replay<'_> {
                 .ok_or_else(|| corrupt(path.to_owned(), offset as u64, "unknown record type"))?;
             sealed = matches!(record, RecordKind::Seal(_));
             if let RecordKind::Entry(entry) = &record {
-                highest = highest.max(entry.id.index);
+                max_index = max_index.max(entry.id.index);
             }
             let location =
                 Location { segment: number, offset: offset as u32, length: (FRAME_HEADER + frame.body.len()) as u32 };
             self.record(record, location).map_err(|reason| corrupt(path.to_owned(), offset as u64, reason))?;
-            proven = proven.max(frame.durable);
+            durable_offset = durable_offset.max(frame.durable_offset);
             offset = frame.next;
         }
-        self.segments.insert(number, highest);
-        Ok(Scan { end: offset as u32, proven, sealed, torn: torn_tail(path, number, content, offset)? })
+        self.segments.insert(number, max_index);
+        Ok(Scan {
+            end: offset as u32,
+            durable_offset,
+            sealed,
+            torn_tail: find_torn_tail(path, number, content, offset)?,
+        })
     }
 
     fn record(&mut self, record: RecordKind, location: Location) -> Result<(), String> {
@@ -297,13 +302,13 @@ impl Replay<'_> {
                 self.heading.purged = Some(upto);
                 self.heading.last = self.index.last();
             }
-            RecordKind::Heading(heading) => self.heading_record(heading, location.segment)?,
+            RecordKind::Heading(heading) => self.apply_heading(heading, location.segment)?,
             RecordKind::Seal(_) | RecordKind::Marker(_) => {}
         }
         Ok(())
     }
 
-    fn heading_record(&mut self, heading: Heading, segment: u64) -> Result<(), String> {
+    fn apply_heading(&mut self, heading: Heading, segment: u64) -> Result<(), String> {
         if segment == self.first_segment {
             if let Some(purged) = heading.purged {
                 self.index.purge(purged);
@@ -328,7 +333,7 @@ impl Replay<'_> {
 }
 
 /// Returns the position of the last nonzero byte. A new log is mostly zeros, so whole blocks are compared first.
-fn last_written(bytes: &[u8]) -> Option<usize> {
+fn last_nonzero_offset(bytes: &[u8]) -> Option<usize> {
     static ZEROS: [u8; 4096] = [0; 4096];
     let (number, block) = bytes.chunks(ZEROS.len()).enumerate().rfind(|(_, block)| !ZEROS.starts_with(block))?;
     Some(number * ZEROS.len() + block.iter().rposition(|byte| *byte != 0)?)
@@ -336,13 +341,13 @@ fn last_written(bytes: &[u8]) -> Option<usize> {
 
 /// Examines the bytes after the last readable record, and returns the torn tail if there is one. Acknowledged data
 /// there is an error.
-fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Option<TornTail>, LogOpenError> {
+fn find_torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Option<TornTail>, LogOpenError> {
     let rest = content.get(end..).unwrap_or_default();
-    let Some(last) = last_written(rest) else { return Ok(None) };
+    let Some(last) = last_nonzero_offset(rest) else { return Ok(None) };
     let acknowledged = (end..content.len())
         .step_by(FRAME_ALIGN)
         .filter_map(|offset| read_frame(content, number, offset, 0))
-        .any(|frame| frame.durable as usize > end);
+        .any(|frame| frame.durable_offset as usize > end);
     if acknowledged {
         return Err(corrupt(path.to_owned(), end as u64, "an acknowledged record is unreadable"));
     }
@@ -355,11 +360,11 @@ mod tests {
 
     #[test]
     fn the_last_written_byte_is_found_in_any_block() {
-        assert_eq!((last_written(&[]), last_written(&[0; 9000])), (None, None));
+        assert_eq!((last_nonzero_offset(&[]), last_nonzero_offset(&[0; 9000])), (None, None));
         for last in [0, 4095, 4096, 8191, 8192, 8999] {
             let mut bytes = [0; 9000];
             (bytes[0], bytes[last]) = (1, 1);
-            assert_eq!(last_written(&bytes), Some(last));
+            assert_eq!(last_nonzero_offset(&bytes), Some(last));
         }
     }
 }

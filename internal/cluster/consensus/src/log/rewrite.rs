@@ -54,7 +54,7 @@ pub(super) fn rewrite_range(disk: &impl Disk, from: u64, to: u64) -> io::Result<
 /// `last` is the offset of its last byte, which is cleared only after all others have been synced. As long as that byte
 /// exists, the next startup finds the torn write and clears it again. A failed sync therefore cannot leave a record on
 /// disk that the page cache no longer shows.
-pub(super) fn clear(disk: &impl Disk, offset: u64, last: u64, size: u64) -> io::Result<()> {
+pub(super) fn clear_torn_write(disk: &impl Disk, offset: u64, last: u64, size: u64) -> io::Result<()> {
     zero(disk, offset, last)?;
     zero(disk, last + 1, size)?;
     disk.sync()?;

@@ -14,7 +14,7 @@ pub(crate) const SEGMENT_HEADER: u32 = 64;
 /// The format version of segments and records.
 pub(crate) const FORMAT_VERSION: u32 = 2;
 const MAGIC: &[u8; 8] = b"JACOLOG\n";
-const ZEROS: usize = 256 * 1024;
+const ZERO_CHUNK_BYTES: usize = 256 * 1024;
 
 /// The fixed header at the start of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,12 +84,12 @@ pub(crate) fn create_segment(directory: &Path, header: SegmentHeader) -> io::Res
             Err(error) => return Err(error.into()),
         }
         file.write_all(&header.encode())?;
-        let zeros = vec![0; ZEROS];
-        let mut rest = header.size - u64::from(SEGMENT_HEADER);
-        while rest > 0 {
-            let part = rest.min(ZEROS as u64);
+        let zeros = vec![0; ZERO_CHUNK_BYTES];
+        let mut remaining = header.size - u64::from(SEGMENT_HEADER);
+        while remaining > 0 {
+            let part = remaining.min(ZERO_CHUNK_BYTES as u64);
             file.write_all(&zeros[..part as usize])?;
-            rest -= part;
+            remaining -= part;
         }
         Ok(())
     })

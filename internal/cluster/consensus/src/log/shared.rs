@@ -20,10 +20,10 @@ pub(super) struct Shared {
     pub(super) tail: AtomicU64,
     pub(super) size: AtomicU64,
     pub(super) segments: AtomicU64,
-    pub(super) granted: AtomicU64,
+    pub(super) reserved_bytes: AtomicU64,
     pub(super) last_sync_nanos: AtomicU64,
     pub(super) syncs: AtomicU64,
-    pub(super) io_since: Mutex<Option<Instant>>,
+    pub(super) io_started_at: Mutex<Option<Instant>>,
 }
 
 /// The in-memory state of the log, including pending writes.
@@ -67,13 +67,13 @@ impl Shared {
         self.queued.load(Ordering::Acquire) == 0
     }
 
-    pub(super) fn taken_from_queue(&self) {
+    pub(super) fn record_dequeued(&self) {
         self.queued.fetch_sub(1, Ordering::AcqRel);
     }
 
     /// Runs a disk operation and tracks its duration, so that [`Shared::pending_io`] reveals one that hangs.
     pub(super) fn timed<T>(&self, call: impl FnOnce() -> T) -> T {
-        let set = |since| *self.io_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        let set = |since| *self.io_started_at.lock().unwrap_or_else(PoisonError::into_inner) = since;
         set(Some(Instant::now()));
         let result = call();
         set(None);
@@ -81,17 +81,20 @@ impl Shared {
     }
 
     pub(super) fn pending_io(&self) -> Duration {
-        self.io_since.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |since| since.elapsed())
+        self.io_started_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    pub(super) fn synced(&self, took: Duration) {
-        self.last_sync_nanos.store(took.as_nanos() as u64, Ordering::Relaxed);
+    pub(super) fn record_sync(&self, duration: Duration) {
+        self.last_sync_nanos.store(duration.as_nanos() as u64, Ordering::Relaxed);
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn stored(&self, locations: &[(LogId, Location)], cache_bytes: u64, tail: u32) {
+    pub(super) fn record_written(&self, locations: &[(LogId, Location)], cache_bytes: u64, tail: u32) {
         self.tail.store(tail.into(), Ordering::Release);
-        self.memory().index.stored(locations, cache_bytes);
+        self.memory().index.mark_written(locations, cache_bytes);
     }
 
     pub(super) fn segments_removed(&self, count: u64) {

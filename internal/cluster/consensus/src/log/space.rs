@@ -22,16 +22,16 @@ const SLOW_CHECK_FACTOR: u32 = 4;
 /// How much disk space is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FreeSpace {
-    TooLittle,
-    Enough,
+    Insufficient,
+    Sufficient,
     Plenty,
 }
 
 impl FreeSpace {
     fn of(free_bytes: u64, needed_bytes: u64) -> FreeSpace {
         match free_bytes.checked_sub(needed_bytes) {
-            None => FreeSpace::TooLittle,
-            Some(..PLENTY_BYTES) => FreeSpace::Enough,
+            None => FreeSpace::Insufficient,
+            Some(..PLENTY_BYTES) => FreeSpace::Sufficient,
             Some(PLENTY_BYTES..) => FreeSpace::Plenty,
         }
     }
@@ -47,10 +47,10 @@ pub(crate) struct Space {
 #[derive(Default)]
 struct SpaceState {
     /// The number of the segment to create next, or `None` if it already exists.
-    wanted: Option<u64>,
+    segment_to_create: Option<u64>,
     obsolete: VecDeque<u64>,
     disk_full: bool,
-    failed: Option<String>,
+    failure: Option<String>,
     stop: bool,
 }
 
@@ -67,9 +67,9 @@ pub(crate) struct SpaceOptions {
 }
 
 impl Space {
-    pub(crate) fn new(wanted: Option<u64>) -> Self {
+    pub(crate) fn new(segment_to_create: Option<u64>) -> Self {
         Space {
-            state: Mutex::new(SpaceState { wanted, ..SpaceState::default() }),
+            state: Mutex::new(SpaceState { segment_to_create, ..SpaceState::default() }),
             changed: Condvar::new(),
             notify: Arc::new(tokio::sync::Notify::new()),
         }
@@ -86,12 +86,12 @@ impl Space {
 
     /// Returns whether the segment after the active one is ready.
     pub(crate) fn next_segment_ready(&self) -> bool {
-        self.lock().wanted.is_none()
+        self.lock().segment_to_create.is_none()
     }
 
     /// Returns why no more segments can be created. Returns `None` if they can, or if the disk is merely full.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.lock().failed.clone()
+        self.lock().failure.clone()
     }
 
     /// Returns a notifier that fires when `disk_full`, `next_segment_ready` or `failure` may have changed.
@@ -101,14 +101,14 @@ impl Space {
 
     /// Waits until the segment after the active one is ready, then requests the one after that. Fails if the disk is
     /// full.
-    pub(crate) fn take_next_segment(&self, next_wanted: u64) -> io::Result<()> {
+    pub(crate) fn take_next_segment(&self, following_segment: u64) -> io::Result<()> {
         let mut state = self.lock();
         loop {
-            if let Some(reason) = &state.failed {
+            if let Some(reason) = &state.failure {
                 return Err(io::Error::other(reason.clone()));
             }
-            if state.wanted.is_none() {
-                state.wanted = Some(next_wanted);
+            if state.segment_to_create.is_none() {
+                state.segment_to_create = Some(following_segment);
                 self.changed.notify_all();
                 return Ok(());
             }
@@ -138,32 +138,32 @@ impl Space {
     /// Runs the thread's main loop.
     pub(crate) fn run(&self, options: &SpaceOptions) {
         loop {
-            let (wanted, obsolete) = {
+            let (segment_to_create, obsolete) = {
                 let state = self.lock();
                 if state.stop {
                     return;
                 }
-                (state.wanted, state.obsolete.clone())
+                (state.segment_to_create, state.obsolete.clone())
             };
-            let result = self.work(options, wanted, &obsolete);
+            let result = self.run_pass(options, segment_to_create, &obsolete);
             let mut state = self.lock();
             state.obsolete.drain(..obsolete.len());
-            let full_before = state.disk_full;
+            let was_full = state.disk_full;
             let intervals = if matches!(result, Ok(FreeSpace::Plenty)) { SLOW_CHECK_FACTOR } else { 1 };
             match result {
                 Ok(free) => {
-                    state.disk_full = free == FreeSpace::TooLittle;
-                    if !state.disk_full && wanted.is_some() {
-                        state.wanted = None;
+                    state.disk_full = free == FreeSpace::Insufficient;
+                    if !state.disk_full && segment_to_create.is_some() {
+                        state.segment_to_create = None;
                     }
                 }
                 Err(error) if is_disk_full(&error) => state.disk_full = true,
                 Err(error) => {
                     tracing::error!(%error, directory = %options.directory.display(), "cannot preallocate disk space for the Raft log");
-                    state.failed = Some(error.to_string());
+                    state.failure = Some(error.to_string());
                 }
             }
-            if state.disk_full != full_before {
+            if state.disk_full != was_full {
                 let directory = options.directory.display();
                 if state.disk_full {
                     tracing::warn!(%directory, "the disk of the Raft log is full");
@@ -172,10 +172,12 @@ impl Space {
                 }
             }
             self.changed.notify_all();
-            if wanted.is_some() || state.disk_full != full_before || state.failed.is_some() {
+            if segment_to_create.is_some() || state.disk_full != was_full || state.failure.is_some() {
                 self.notify.notify_waiters();
             }
-            if state.wanted.is_some() && !state.disk_full && state.failed.is_none() || !state.obsolete.is_empty() {
+            if state.segment_to_create.is_some() && !state.disk_full && state.failure.is_none()
+                || !state.obsolete.is_empty()
+            {
                 continue;
             }
             if !state.stop {
@@ -186,18 +188,23 @@ impl Space {
     }
 
     /// Removes obsolete segments, checks the free space, and creates the next segment if it is missing.
-    fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<FreeSpace> {
+    fn run_pass(
+        &self,
+        options: &SpaceOptions,
+        segment_to_create: Option<u64>,
+        obsolete: &VecDeque<u64>,
+    ) -> io::Result<FreeSpace> {
         for segment in obsolete {
             fs::remove_file(segment_path(&options.directory, *segment))?;
             // Sync after each removal, so that a power failure never leaves an older segment while a newer one is gone.
             sync_directory(&options.directory)?;
         }
-        let needed = if wanted.is_some() { options.header.size } else { 0 };
+        let needed = if segment_to_create.is_some() { options.header.size } else { 0 };
         let free = FreeSpace::of(disk_space(&options.directory)?.0, options.min_free_bytes.saturating_add(needed));
-        if free == FreeSpace::TooLittle {
+        if free == FreeSpace::Insufficient {
             return Ok(free);
         }
-        if let Some(segment) = wanted {
+        if let Some(segment) = segment_to_create {
             create_segment(&options.directory, SegmentHeader { segment, ..options.header })?;
         }
         Ok(free)
@@ -211,6 +218,6 @@ mod tests {
     #[test]
     fn plenty_is_counted_above_what_is_needed() {
         let found = [99, 100, PLENTY_BYTES + 99, PLENTY_BYTES + 100].map(|free_bytes| FreeSpace::of(free_bytes, 100));
-        assert_eq!(found, [FreeSpace::TooLittle, FreeSpace::Enough, FreeSpace::Enough, FreeSpace::Plenty]);
+        assert_eq!(found, [FreeSpace::Insufficient, FreeSpace::Sufficient, FreeSpace::Sufficient, FreeSpace::Plenty]);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Writer {
     /// Where the next write begins.
     pub tail: u32,
     /// Everything before this offset was synced.
-    pub durable: u32,
+    pub durable_offset: u32,
     /// The state to carry over into the next segment.
     pub heading: Heading,
     /// The highest entry index per segment, including the active one.
@@ -90,7 +90,7 @@ impl Writer {
                 return;
             }
             // Write the marker only if no write is queued, so that it delays no caller.
-            if self.durable == self.tail
+            if self.durable_offset == self.tail
                 && self.shared.queue_is_empty()
                 && let Err(error) = self.write_marker(false)
             {
@@ -142,7 +142,7 @@ impl Writer {
             self.next_segment(batch)?;
         }
         let start = batch.buffer.len();
-        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &record);
+        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable_offset, &record);
         if let Some(RecordKind::Entry(entry)) = &record.kind {
             let location = Location {
                 segment: self.segment,
@@ -177,18 +177,18 @@ impl Writer {
     /// Seals and syncs the active segment, then starts the next one.
     fn next_segment(&mut self, batch: &mut Batch) -> io::Result<()> {
         self.shared.space.take_next_segment(self.segment + 2)?;
-        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &RecordKind::Seal(true).into());
+        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable_offset, &RecordKind::Seal(true).into());
         self.write_buffer(&mut batch.buffer)?;
         self.sync()?;
         self.segment += 1;
         self.file = open_for_write(&self.directory, self.segment)?;
         self.size = self.file.metadata()?.len();
         self.tail = SEGMENT_HEADER;
-        self.durable = SEGMENT_HEADER;
+        self.durable_offset = SEGMENT_HEADER;
         self.highest.insert(self.segment, 0);
         self.shared.segment_started(self.size);
         let heading = Record::from(RecordKind::Heading(self.heading));
-        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &heading);
+        encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable_offset, &heading);
         Ok(())
     }
 
@@ -203,8 +203,8 @@ impl Writer {
     fn sync(&mut self) -> io::Result<()> {
         let started = Instant::now();
         self.shared.timed(|| self.file.sync_data())?;
-        self.durable = self.tail;
-        self.shared.synced(started.elapsed());
+        self.durable_offset = self.tail;
+        self.shared.record_sync(started.elapsed());
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Writer {
         }
         self.write_buffer(&mut batch.buffer)?;
         self.sync()?;
-        self.shared.stored(&batch.locations, self.cache_bytes, self.tail);
+        self.shared.record_written(&batch.locations, self.cache_bytes, self.tail);
         if batch.purged {
             self.remove_purged();
         }
@@ -227,7 +227,7 @@ impl Writer {
             self.shared.fail(error);
         }
         for done in batch.completions.drain(..) {
-            self.shared.taken_from_queue();
+            self.shared.record_dequeued();
             done(match result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
@@ -244,7 +244,7 @@ impl Writer {
     /// recovery would mistake later corruption before that offset for a torn write.
     fn write_marker(&mut self, sync: bool) -> io::Result<()> {
         let committed = self.unwritten_committed();
-        if self.durable == SEGMENT_HEADER && committed.is_none() {
+        if self.durable_offset == SEGMENT_HEADER && committed.is_none() {
             return Ok(());
         }
         let kind = match committed {
@@ -254,7 +254,7 @@ impl Writer {
         let mut buffer = Vec::with_capacity(SEGMENT_TRAILER as usize);
         let record = Record::from(kind);
         if u64::from(self.tail) + framed_len(&record) + SEGMENT_TRAILER / 2 <= self.size {
-            encode_frame(&mut buffer, self.segment, self.tail, self.durable, &record);
+            encode_frame(&mut buffer, self.segment, self.tail, self.durable_offset, &record);
             self.update_heading(record.kind);
             self.write_buffer(&mut buffer)?;
         }

@@ -6,7 +6,7 @@
 
 use super::*;
 
-const IDENTITY: StoredOwner = StoredOwner { node_id: 7, incarnation: 0x0123_4567_89ab_cdef };
+const IDENTITY: StoredIdentity = StoredIdentity { node_id: 7, incarnation: 0x0123_4567_89ab_cdef };
 
 fn fixture() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/identity-v1.bin")
@@ -20,13 +20,13 @@ fn an_identity_of_the_first_version_opens_and_is_written_with_the_same_bytes() {
     let content = fs::read(fixture()).unwrap();
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("identity"), &content).unwrap();
-    assert_eq!(open_owner(directory.path(), NodeId(7), Incarnation::Fresh(99)).unwrap(), IDENTITY.incarnation);
+    assert_eq!(open_identity_file(directory.path(), NodeId(7), Incarnation::Fresh(99)).unwrap(), IDENTITY.incarnation);
     assert_eq!(fs::read(directory.path().join("identity")).unwrap(), content, "opening changes nothing");
     assert_eq!(encode(&IDENTITY), content);
-    let error = open_owner(directory.path(), NodeId(8), Incarnation::Fresh(99)).unwrap_err();
+    let error = open_identity_file(directory.path(), NodeId(8), Incarnation::Fresh(99)).unwrap_err();
     assert!(matches!(error, OwnerError::OtherNode { found: NodeId(7), expected: NodeId(8), .. }), "{error}");
-    assert!(open_owner(directory.path(), NodeId(7), Incarnation::Required(IDENTITY.incarnation)).is_ok());
-    let error = open_owner(directory.path(), NodeId(7), Incarnation::Required(99)).unwrap_err();
+    assert!(open_identity_file(directory.path(), NodeId(7), Incarnation::Required(IDENTITY.incarnation)).is_ok());
+    let error = open_identity_file(directory.path(), NodeId(7), Incarnation::Required(99)).unwrap_err();
     assert!(matches!(error, OwnerError::OtherIncarnation { expected: 99, .. }), "{error}");
 }
 

@@ -161,10 +161,10 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         // The committed index is written before the batch that contains its entry, and a crash may have truncated that
         // batch. The entry is then missing, or the log still has the older entry that it should have replaced. This
         // node has not acknowledged the batch, so the index can be ignored and the leader resends it.
-        let is_dropped = state.purged.is_some_and(|purged| id.index <= purged.index);
-        let held = self.read_stored(id.index..id.index.saturating_add(1)).await?;
-        let is_held = held.iter().any(|entry| entry.id == id);
-        Ok((is_dropped || is_held).then(|| log_id_to_raft(id)))
+        let is_purged = state.purged.is_some_and(|purged| id.index <= purged.index);
+        let entries = self.read_stored(id.index..id.index.saturating_add(1)).await?;
+        let is_in_log = entries.iter().any(|entry| entry.id == id);
+        Ok((is_purged || is_in_log).then(|| log_id_to_raft(id)))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> Result<(), io::Error>

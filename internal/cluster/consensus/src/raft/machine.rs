@@ -13,7 +13,7 @@ use super::convert::{
     RaftEntryId, RaftStoredMembership, log_id_from_raft, log_id_to_raft, membership_from_raft, membership_to_raft,
 };
 use super::types::{ElectedId, Proposal, RaftNode, Reply, Types};
-use crate::error::TooOld;
+use crate::error::UnsupportedFeatureLevel;
 use crate::log::{LogId, Membership};
 use crate::quota_monitor::QuotaMonitor;
 use crate::runtime::blocking;
@@ -37,9 +37,9 @@ pub(crate) struct MachineShared {
     pub snapshots: SnapshotStore,
     inner: Mutex<MachineState>,
     /// Wakes the compaction loop, which writes snapshots.
-    pub grown: tokio::sync::Notify,
+    pub snapshot_due: tokio::sync::Notify,
     /// When to wake the compaction loop.
-    pub policy: SnapshotThreshold,
+    pub snapshot_threshold: SnapshotThreshold,
     /// The highest feature level that this node supports.
     pub feature_level: u32,
     /// Monitors the store's size against its quota.
@@ -59,23 +59,36 @@ struct MachineState {
     snapshot: Option<StoredSnapshot>,
     /// A snapshot that was written for Raft but has not been passed to Raft yet.
     prepared: Option<StoredSnapshot>,
-    grown_entries: u64,
-    grown_bytes: u64,
+    entries_since_snapshot: u64,
+    bytes_since_snapshot: u64,
 }
 
 impl MachineShared {
     pub(crate) fn new(
         hub: Hub,
         snapshots: SnapshotStore,
-        policy: SnapshotThreshold,
+        snapshot_threshold: SnapshotThreshold,
         feature_level: u32,
         quota_monitor: QuotaMonitor,
     ) -> Arc<Self> {
         let checkpoint = Checkpoint { view: hub.view(), meta: StoredMeta::default() };
-        let inner =
-            Mutex::new(MachineState { checkpoint, snapshot: None, prepared: None, grown_entries: 0, grown_bytes: 0 });
-        let grown = tokio::sync::Notify::new();
-        Arc::new(MachineShared { hub, snapshots, inner, grown, policy, feature_level, quota_monitor })
+        let inner = Mutex::new(MachineState {
+            checkpoint,
+            snapshot: None,
+            prepared: None,
+            entries_since_snapshot: 0,
+            bytes_since_snapshot: 0,
+        });
+        let snapshot_due = tokio::sync::Notify::new();
+        Arc::new(MachineShared {
+            hub,
+            snapshots,
+            inner,
+            snapshot_due,
+            snapshot_threshold,
+            feature_level,
+            quota_monitor,
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, MachineState> {
@@ -87,8 +100,8 @@ impl MachineShared {
     pub(crate) fn write_snapshot(&self) -> io::Result<StoredSnapshot> {
         let checkpoint = {
             let mut inner = self.lock();
-            inner.grown_entries = 0;
-            inner.grown_bytes = 0;
+            inner.entries_since_snapshot = 0;
+            inner.bytes_since_snapshot = 0;
             match &inner.snapshot {
                 Some(newest) if newest.meta.last == inner.checkpoint.meta.last => return Ok(newest.clone()),
                 Some(_) | None => inner.checkpoint.clone(),
@@ -136,14 +149,14 @@ impl<R> Machine<R> {
 
     /// Fails if the cluster's feature level is higher than this node supports, because the node could misread later
     /// records. The error stops Raft.
-    fn check_level(&self) -> Result<(), io::Error> {
-        TooOld::check(&self.machine.view(), self.shared.feature_level).map_err(io::Error::other)
+    fn check_feature_level(&self) -> Result<(), io::Error> {
+        UnsupportedFeatureLevel::check(&self.machine.view(), self.shared.feature_level).map_err(io::Error::other)
     }
 
     /// Publishes the new view, then responds to the proposers. Fails without publishing if the view's feature level is
     /// too high.
     fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) -> io::Result<()> {
-        self.check_level()?;
+        self.check_feature_level()?;
         let view = self.machine.view();
         self.shared.quota_monitor.check(&view);
         self.shared.hub.publish(view.clone(), unpublished.batches.drain(..));
@@ -155,11 +168,13 @@ impl<R> Machine<R> {
         let mut inner = self.shared.lock();
         // Freed at the end of the function, so that no proposer waits for it.
         let _old = std::mem::replace(&mut inner.checkpoint, Checkpoint { view, meta });
-        inner.grown_entries += std::mem::take(&mut unpublished.entries);
-        inner.grown_bytes += std::mem::take(&mut unpublished.bytes);
-        let policy = self.shared.policy;
-        if inner.grown_entries >= policy.entries || inner.grown_bytes >= policy.bytes {
-            self.shared.grown.notify_one();
+        inner.entries_since_snapshot += std::mem::take(&mut unpublished.entries);
+        inner.bytes_since_snapshot += std::mem::take(&mut unpublished.bytes);
+        let snapshot_threshold = self.shared.snapshot_threshold;
+        if inner.entries_since_snapshot >= snapshot_threshold.entries
+            || inner.bytes_since_snapshot >= snapshot_threshold.bytes
+        {
+            self.shared.snapshot_due.notify_one();
         }
         drop(inner);
         for (responder, reply) in unpublished.replies.drain(..) {
@@ -258,7 +273,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
         let (machine, stored) = blocking(blocks, move || shared.snapshots.install(&snapshot)).await?;
         let view = machine.view();
         *self = Machine::new(machine, Some(stored), self.shared.clone());
-        self.check_level()?;
+        self.check_feature_level()?;
         self.shared.hub.install(view);
         Ok(())
     }

@@ -25,8 +25,8 @@ use super::response_deadline::ResponseDeadline;
 use super::revocable_stream::lend;
 use super::types::{ElectedId, LeaderId, RaftNode, Types};
 use super::wire::{
-    AppendRange, append_from_raft, append_response_to_raft, appended_to_raft, transfer_from_raft, transferred_to_raft,
-    vote_reply_to_raft, vote_request_from_raft,
+    AppendRange, append_from_raft, append_response_to_raft, append_result_to_raft, transfer_from_raft,
+    transfer_reply_to_raft, vote_reply_to_raft, vote_request_from_raft,
 };
 use crate::runtime::Runtime;
 use crate::self_check::Gate;
@@ -48,7 +48,7 @@ pub(crate) struct PeerNetwork {
     append_timeout: Duration,
     addresses: Addresses,
     /// The address at which other nodes reach this node.
-    own_address: String,
+    local_address: String,
     gate: Arc<Gate>,
     /// The clocks of other nodes.
     pub(crate) clocks: Clocks,
@@ -89,7 +89,7 @@ impl PeerNetwork {
             incarnation,
             append_timeout,
             addresses,
-            own_address: String::new(),
+            local_address: String::new(),
             gate,
             clocks,
         }
@@ -97,13 +97,13 @@ impl PeerNetwork {
 
     /// Sets the address that this node sends in its vote requests.
     pub(crate) fn with_address(self, address: &str) -> Self {
-        PeerNetwork { own_address: address.to_owned(), ..self }
+        PeerNetwork { local_address: address.to_owned(), ..self }
     }
 
     /// Stores the address from a node's vote request. Otherwise the cluster could stay without a quorum forever after a
     /// node has moved: the only voter with the complete log could not reach that node, so the new address could never
     /// be committed.
-    pub(crate) fn address_from_request(&self, node: NodeId, address: &str) {
+    pub(crate) fn update_address_from_request(&self, node: NodeId, address: &str) {
         if NodeText::Endpoint.check(address).is_err() {
             return;
         }
@@ -113,7 +113,7 @@ impl PeerNetwork {
     }
 
     /// Stores a node's address from the Raft membership. Existing links switch to it too.
-    pub(crate) fn address_from_membership(&self, target: &RaftTarget) {
+    pub(crate) fn update_address_from_membership(&self, target: &RaftTarget) {
         let mut addresses = self.addresses.lock();
         if addresses.get(&target.node_id).is_none_or(|known| known.in_membership != target.address) {
             let (in_membership, newest) = (target.address.clone(), target.address.clone());
@@ -123,7 +123,7 @@ impl PeerNetwork {
 
     pub(crate) fn request(&self, to: NodeId, call: PeerCall) -> PeerRequest {
         let address = match call {
-            PeerCall::Vote(_) | PeerCall::PreVote(_) => self.own_address.clone(),
+            PeerCall::Vote(_) | PeerCall::PreVote(_) => self.local_address.clone(),
             PeerCall::Append(_)
             | PeerCall::Transfer(_)
             | PeerCall::Snapshot(_)
@@ -133,7 +133,7 @@ impl PeerNetwork {
             | PeerCall::Check(_) => String::new(),
         };
         let header = self.gate.header(to, &call);
-        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface: header, call }
+        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, header, call }
     }
 
     /// Records the last entry that a node acknowledged while this node was the leader of `term`.
@@ -148,12 +148,12 @@ impl PeerNetwork {
         &self,
         target: RaftTarget,
         call: PeerCall,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<PeerReply, TransportError> {
         self.gate.may_send(target.node_id, &call).map_err(TransportError::Rejected)?;
         let to = target.node_id;
         let request = self.request(target.node_id, call);
-        let result = tokio::time::timeout(deadline, self.transport.call(target, request, deadline)).await;
+        let result = tokio::time::timeout(timeout, self.transport.call(target, request, timeout)).await;
         self.accept(to, result.unwrap_or(Err(TransportError::TimedOut))?)
     }
 
@@ -172,7 +172,7 @@ impl PeerNetwork {
 
     /// Returns the content of a response. A rejection, or a response from another cluster or node, is an error.
     fn accept(&self, expected: NodeId, response: PeerResponse) -> Result<PeerReply, TransportError> {
-        if let PeerReply::Refused(rejection) = response.answer {
+        if let PeerReply::Refused(rejection) = response.reply {
             return Err(TransportError::Rejected(rejection));
         }
         if response.incarnation != self.incarnation || response.from != expected {
@@ -180,7 +180,7 @@ impl PeerNetwork {
             return Err(TransportError::Unreachable { reason });
         }
         self.clocks.update(expected, response.now_ms);
-        Ok(response.answer)
+        Ok(response.reply)
     }
 }
 
@@ -189,7 +189,7 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for PeerNetwork {
 
     async fn new_client(&mut self, target: u64, node: &RaftNode) -> Link<R> {
         let target = RaftTarget { node_id: NodeId(target), address: node.address.clone() };
-        self.address_from_membership(&target);
+        self.update_address_from_membership(&target);
         Link { network: self.clone(), node: target.node_id, heartbeats: Mutex::new(None) }
     }
 }
@@ -202,7 +202,7 @@ pub(crate) struct Link<R: Runtime> {
     heartbeats: Mutex<Option<HeartbeatStream<R>>>,
 }
 
-fn unexpected() -> TransportError {
+fn unexpected_response_error() -> TransportError {
     TransportError::Unreachable { reason: "the response type does not match the request".to_owned() }
 }
 
@@ -214,8 +214,8 @@ impl<R: Runtime> Link<R> {
         RaftTarget { node_id: self.node, address }
     }
 
-    async fn call(&self, call: PeerCall, deadline: Duration) -> Result<PeerReply, TransportError> {
-        self.network.call(self.target(), call, deadline).await
+    async fn call(&self, call: PeerCall, timeout: Duration) -> Result<PeerReply, TransportError> {
+        self.network.call(self.target(), call, timeout).await
     }
 
     async fn send_heartbeat(&mut self, request: AppendEntriesRequest<Types<R>>) -> Option<AppendResult<R>> {
@@ -238,8 +238,8 @@ impl<R: Runtime> Link<R> {
         action: RPCTypes,
         option: &RPCOption,
     ) -> Result<PeerReply, RPCError<Types<R>>> {
-        let deadline = option.hard_ttl();
-        self.call(call, deadline).await.map_err(|error| self.error(action, deadline, &error))
+        let timeout = option.hard_ttl();
+        self.call(call, timeout).await.map_err(|error| self.error(action, timeout, &error))
     }
 }
 
@@ -259,10 +259,10 @@ fn rpc_error<R: Runtime>(
 }
 
 fn unexpected_reply<R: Runtime>() -> RPCError<Types<R>> {
-    NetworkError::new(&unexpected()).into()
+    NetworkError::new(&unexpected_response_error()).into()
 }
 
-fn unreadable<R: Runtime>(error: &io::Error) -> RPCError<Types<R>> {
+fn decode_error<R: Runtime>(error: &io::Error) -> RPCError<Types<R>> {
     NetworkError::new(error).into()
 }
 
@@ -275,12 +275,12 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
         let request = append_from_raft(request);
-        let shape = AppendRange::of(&request);
+        let range = AppendRange::of(&request);
         let term = request.vote.term;
         let reply = self.send_rpc(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
         let PeerReply::Append(reply) = reply else { return Err(unexpected_reply()) };
         self.network.record_reply(self.node, term, reply);
-        append_response_to_raft(reply, &shape).map_err(|error| unreadable(&error))
+        append_response_to_raft(reply, &range).map_err(|error| decode_error(&error))
     }
 
     fn stream_append<'s, S>(
@@ -357,7 +357,7 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         let call = PeerCall::Transfer(transfer_from_raft(&request));
         let reply = self.send_rpc(call, RPCTypes::TransferLeader, &option).await?;
         let PeerReply::Transfer(reply) = reply else { return Err(unexpected_reply()) };
-        transferred_to_raft(reply, &request).map_err(|error| unreadable(&error))
+        transfer_reply_to_raft(reply, &request).map_err(|error| decode_error(&error))
     }
 }
 
@@ -377,50 +377,51 @@ where
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
 {
     let Some(first) = input.next().await else { return Box::pin(stream::empty()) };
-    let limit = network.append_timeout;
-    let deadline = Arc::new(ResponseDeadline::new(limit));
+    let append_timeout = network.append_timeout;
+    let timeout = Arc::new(ResponseDeadline::new(append_timeout));
     let id = network.node_id;
     let to = target.node_id;
-    let failed = move |error: &TransportError| rpc_error::<R>(id.0, to.0, RPCTypes::AppendEntries, limit, error);
-    let (counter, sender) = (deadline.clone(), network.clone());
+    let to_rpc_error =
+        move |error: &TransportError| rpc_error::<R>(id.0, to.0, RPCTypes::AppendEntries, append_timeout, error);
+    let (counter, sender) = (timeout.clone(), network.clone());
     let (lender, input) = lend(input);
     let term = first.vote.leader_id.term;
     let first = PeerCall::Append(append_from_raft(first));
     if let Err(rejection) = network.gate.may_send(to, &first) {
-        return Box::pin(stream::once(std::future::ready(Err(failed(&TransportError::Rejected(rejection))))));
+        return Box::pin(stream::once(std::future::ready(Err(to_rpc_error(&TransportError::Rejected(rejection))))));
     }
     let gate = network.gate.clone();
-    let later = input.map(|request| PeerCall::Append(append_from_raft(request)));
-    let later = later.take_while(move |call| std::future::ready(gate.may_send(to, call).is_ok()));
-    let requests = stream::once(std::future::ready(first)).chain(later).map(move |call| {
+    let remaining_calls = input.map(|request| PeerCall::Append(append_from_raft(request)));
+    let remaining_calls = remaining_calls.take_while(move |call| std::future::ready(gate.may_send(to, call).is_ok()));
+    let requests = stream::once(std::future::ready(first)).chain(remaining_calls).map(move |call| {
         counter.request_sent();
         sender.request(to, call)
     });
-    let opened = tokio::time::timeout(limit, network.stream(target, Box::pin(requests))).await;
+    let opened = tokio::time::timeout(append_timeout, network.stream(target, Box::pin(requests))).await;
     let replies = match opened.unwrap_or(Err(TransportError::TimedOut)) {
         Ok(replies) => replies,
-        Err(error) => return Box::pin(stream::once(std::future::ready(Err(failed(&error))))),
+        Err(error) => return Box::pin(stream::once(std::future::ready(Err(to_rpc_error(&error))))),
     };
     let replies = replies.inspect(move |reply| {
         if let Ok(PeerReply::Append(reply)) = reply {
             network.record_reply(to, term, *reply);
         }
     });
-    Box::pin(stream::unfold(Some((replies, deadline, lender)), move |state| async move {
-        let (mut replies, deadline, lender) = state?;
+    Box::pin(stream::unfold(Some((replies, timeout, lender)), move |state| async move {
+        let (mut replies, timeout, lender) = state?;
         let next = tokio::select! {
             biased;
             next = replies.next() => next?,
-            () = deadline.exceeded() => Err(TransportError::TimedOut),
+            () = timeout.exceeded() => Err(TransportError::TimedOut),
         };
-        deadline.response_received();
+        timeout.response_received();
         let result = match next {
-            Ok(PeerReply::Append(reply)) => appended_to_raft::<R>(reply).map_err(|error| unreadable(&error)),
+            Ok(PeerReply::Append(reply)) => append_result_to_raft::<R>(reply).map_err(|error| decode_error(&error)),
             Ok(_other_kind) => Err(unexpected_reply()),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(to_rpc_error(&error)),
         };
         let is_open = matches!(result, Ok(Ok(_)));
-        Some((result, is_open.then_some((replies, deadline, lender))))
+        Some((result, is_open.then_some((replies, timeout, lender))))
     }))
 }
 

@@ -13,46 +13,46 @@ use futures_util::{Stream, StreamExt};
 struct SharedStream<S> {
     stream: Option<S>,
     /// Wakes the borrower if it is waiting for an item.
-    waiting: Option<Waker>,
+    waker: Option<Waker>,
 }
 
 /// The owner's side. Dropping it drops the stream, and the borrower's side ends.
-pub(crate) struct Lender<S>(Arc<Mutex<SharedStream<S>>>);
+pub(crate) struct RevokeGuard<S>(Arc<Mutex<SharedStream<S>>>);
 
 /// The borrower's side.
-pub(crate) struct Lent<S>(Arc<Mutex<SharedStream<S>>>);
+pub(crate) struct RevocableStream<S>(Arc<Mutex<SharedStream<S>>>);
 
 /// Lends a stream.
-pub(crate) fn lend<S>(stream: S) -> (Lender<S>, Lent<S>) {
-    let slot = Arc::new(Mutex::new(SharedStream { stream: Some(stream), waiting: None }));
-    (Lender(slot.clone()), Lent(slot))
+pub(crate) fn lend<S>(stream: S) -> (RevokeGuard<S>, RevocableStream<S>) {
+    let slot = Arc::new(Mutex::new(SharedStream { stream: Some(stream), waker: None }));
+    (RevokeGuard(slot.clone()), RevocableStream(slot))
 }
 
 fn lock<S>(slot: &Mutex<SharedStream<S>>) -> MutexGuard<'_, SharedStream<S>> {
     slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<S> Drop for Lender<S> {
+impl<S> Drop for RevokeGuard<S> {
     fn drop(&mut self) {
         let mut slot = lock(&self.0);
         let stream = slot.stream.take();
-        let waiting = slot.waiting.take();
+        let waker = slot.waker.take();
         drop(slot);
         drop(stream);
-        if let Some(waiting) = waiting {
-            waiting.wake();
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }
 
-impl<S: Stream + Unpin> Stream for Lent<S> {
+impl<S: Stream + Unpin> Stream for RevocableStream<S> {
     type Item = S::Item;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
         let mut slot = lock(&self.0);
         let Some(stream) = &mut slot.stream else { return Poll::Ready(None) };
         let next = stream.poll_next_unpin(context);
-        slot.waiting = next.is_pending().then(|| context.waker().clone());
+        slot.waker = next.is_pending().then(|| context.waker().clone());
         // Raft's stream panics if it is polled after it has ended.
         if matches!(next, Poll::Ready(None)) {
             slot.stream = None;
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     /// Returns a stream that takes the lock and then waits forever.
-    fn waiting(lock: Arc<Mutex<()>>) -> Pin<Box<dyn Stream<Item = u8> + Send>> {
+    fn waker(lock: Arc<Mutex<()>>) -> Pin<Box<dyn Stream<Item = u8> + Send>> {
         Box::pin(stream::once(async move {
             let _held = lock.lock().await;
             std::future::pending().await
@@ -79,7 +79,7 @@ mod tests {
     #[tokio::test]
     async fn a_revoked_stream_is_dropped_immediately_and_ends_for_the_borrower() {
         let held = Arc::new(Mutex::new(()));
-        let (lender, mut lent) = lend(waiting(held.clone()));
+        let (lender, mut lent) = lend(waker(held.clone()));
         let mut next = manual_poll(&mut lent);
         assert!(next.poll().is_pending());
         assert!(held.try_lock().is_err(), "the stream holds it while it waits");

@@ -17,7 +17,7 @@ use crate::transport::{
 };
 
 /// openraft's response to one request on an append stream.
-pub(crate) type Appended<R> = openraft::raft::StreamAppendResult<Types<R>>;
+pub(crate) type AppendStreamResult<R> = openraft::raft::StreamAppendResult<Types<R>>;
 
 fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
@@ -49,7 +49,7 @@ pub(crate) fn append_to_raft<R: Runtime>(request: AppendRequest) -> io::Result<A
     })
 }
 
-pub(crate) fn appended_from_raft<R: Runtime>(appended: &Appended<R>) -> AppendReply {
+pub(crate) fn append_result_from_raft<R: Runtime>(appended: &AppendStreamResult<R>) -> AppendReply {
     let outcome = match appended {
         Ok(upto) => Outcome::Flushed(Flushed { upto: upto.as_ref().map(log_id_from_raft) }),
         Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(log_id_from_raft(at)),
@@ -58,7 +58,7 @@ pub(crate) fn appended_from_raft<R: Runtime>(appended: &Appended<R>) -> AppendRe
     AppendReply { outcome: Some(outcome) }
 }
 
-pub(crate) fn appended_to_raft<R: Runtime>(reply: AppendReply) -> io::Result<Appended<R>> {
+pub(crate) fn append_result_to_raft<R: Runtime>(reply: AppendReply) -> io::Result<AppendStreamResult<R>> {
     match reply.outcome {
         Some(Outcome::Flushed(Flushed { upto })) => Ok(Ok(upto.map(log_id_to_raft))),
         Some(Outcome::Conflict(at)) => Ok(Err(StreamAppendError::Conflict(log_id_to_raft(at)))),
@@ -153,7 +153,9 @@ pub(crate) fn transfer_to_raft<R: Runtime>(request: TransferRequest) -> Transfer
     TransferLeaderRequest::new(vote_to_raft(request.from), request.to, request.last.map(log_id_to_raft))
 }
 
-pub(crate) fn transferred_from_raft<R: Runtime>(response: &Result<(), TransferLeaderError<Types<R>>>) -> TransferReply {
+pub(crate) fn transfer_reply_from_raft<R: Runtime>(
+    response: &Result<(), TransferLeaderError<Types<R>>>,
+) -> TransferReply {
     let outcome = match response {
         Ok(()) => TransferOutcome::Accepted(true),
         Err(TransferLeaderError::VoteChanged { actual, expected: _ }) => {
@@ -166,7 +168,7 @@ pub(crate) fn transferred_from_raft<R: Runtime>(response: &Result<(), TransferLe
     TransferReply { outcome: Some(outcome) }
 }
 
-pub(crate) fn transferred_to_raft<R: Runtime>(
+pub(crate) fn transfer_reply_to_raft<R: Runtime>(
     reply: TransferReply,
     request: &TransferLeaderRequest<Types<R>>,
 ) -> io::Result<Result<(), TransferLeaderError<Types<R>>>> {

@@ -7,7 +7,7 @@ use jaco_types::NodeId;
 use tokio::time::Instant;
 
 use super::Inner;
-use super::batching::{Arrival, Written};
+use super::batching::{Arrival, ProposalWriteResult};
 use crate::log::{LogStorage, RECORD_OVERHEAD, ReserveOutcome, WriteKind};
 use crate::raft::{Proposal, Reply};
 use crate::runtime::Runtime;
@@ -20,7 +20,7 @@ pub(super) async fn append<R: Runtime>(
     term: u64,
     deadline: Instant,
     arrival: Arrival,
-) -> Written {
+) -> ProposalWriteResult {
     let _reservation = reserve(inner, command, deadline).await?;
     let applied_ms = inner.machine.hub.view().now_ms();
     let voters = inner.raft.voter_ids().map(NodeId).filter(|voter| *voter != inner.node_id);
@@ -34,7 +34,7 @@ pub(super) async fn append<R: Runtime>(
 }
 
 /// Converts the state machine's reply to a command into the proposer's result.
-pub(super) fn outcome(command: &Command, (index, reply): (u64, Reply)) -> Result<Commit, ProposeError> {
+pub(super) fn to_commit_result(command: &Command, (index, reply): (u64, Reply)) -> Result<Commit, ProposeError> {
     match reply {
         Reply::Commit(commit) => Ok(commit),
         Reply::CheckFailed(failed) => Err(command.check_failed(failed, index)),

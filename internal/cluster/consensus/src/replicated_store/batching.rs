@@ -24,7 +24,7 @@ const MAX_PROPOSALS: usize = 1024;
 const MAX_YIELDS: usize = 8;
 
 /// The outcome of a proposal: its log index and the state machine's reply.
-pub(super) type Written = Result<(u64, Reply), ProposeError>;
+pub(super) type ProposalWriteResult = Result<(u64, Reply), ProposeError>;
 
 /// Whether a proposal arrives together with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,12 +32,12 @@ pub(super) enum Arrival {
     /// The proposal arrives alone. It goes to Raft immediately if no batch is in flight.
     Single,
     /// The proposal arrives with others. It waits in the queue, so that all go into one batch.
-    Together,
+    Batched,
 }
 
 struct Queued {
     proposal: Proposal,
-    responder: oneshot::Sender<Written>,
+    responder: oneshot::Sender<ProposalWriteResult>,
 }
 
 /// Accepts proposals and submits them to Raft.
@@ -57,7 +57,12 @@ impl Batcher {
     }
 
     /// Submits a proposal to Raft, and waits for its outcome.
-    pub(super) async fn write<R: Runtime>(&self, inner: &Inner<R>, proposal: Proposal, arrival: Arrival) -> Written {
+    pub(super) async fn write<R: Runtime>(
+        &self,
+        inner: &Inner<R>,
+        proposal: Proposal,
+        arrival: Arrival,
+    ) -> ProposalWriteResult {
         if arrival == Arrival::Single
             && let Ok(_permit) = self.in_flight.try_acquire()
         {
@@ -128,20 +133,24 @@ async fn send<R: Runtime>(inner: &Inner<R>, batch: &mut Vec<Queued>) {
         batch.drain(..).map(|queued| (queued.proposal, queued.responder)).unzip();
     let Ok(results) = inner.raft.client_write_many(proposals).await else { return };
     // An error means that Raft has stopped. It may already have written the proposal.
-    deliver_results(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), written)), responders).await;
+    deliver_results(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), write_result)), responders)
+        .await;
 }
 
 /// Delivers the results to the proposers. If Raft stops, the results end early and the remaining senders are dropped,
 /// which their proposers treat as an unknown outcome.
-async fn deliver_results(mut results: impl Stream<Item = Written> + Unpin, responders: Vec<oneshot::Sender<Written>>) {
+async fn deliver_results(
+    mut results: impl Stream<Item = ProposalWriteResult> + Unpin,
+    responders: Vec<oneshot::Sender<ProposalWriteResult>>,
+) {
     for responder in responders {
-        let Some(written) = results.next().await else { return };
+        let Some(write_result) = results.next().await else { return };
         // Fails only if the proposer has timed out.
-        let _ = responder.send(written);
+        let _ = responder.send(write_result);
     }
 }
 
-fn written<R: Runtime>(result: WriteResult<Types<R>>) -> Written {
+fn write_result<R: Runtime>(result: WriteResult<Types<R>>) -> ProposalWriteResult {
     match result {
         Ok(response) => Ok((response.log_id.index, response.response)),
         Err(error) => Err(propose_error(&error)),

@@ -20,7 +20,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
     loop {
         tokio::select! {
             biased;
-            () = inner.machine.grown.notified() => {}
+            () = inner.machine.snapshot_due.notified() => {}
             _ = stopping.wait_for(|stopping| *stopping) => return,
         }
         match compact(&inner).await {
@@ -29,7 +29,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
                 tracing::warn!(%error, "not enough disk space for a Raft snapshot; the log keeps growing until a retry succeeds");
                 tokio::select! {
                     biased;
-                    () = tokio::time::sleep(RETRY_DELAY) => inner.machine.grown.notify_one(),
+                    () = tokio::time::sleep(RETRY_DELAY) => inner.machine.snapshot_due.notify_one(),
                     _ = stopping.wait_for(|stopping| *stopping) => return,
                 }
             }
@@ -70,9 +70,9 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()>
 /// Entries after the previous snapshot are retained, so that the state can be rebuilt if the newest snapshot becomes
 /// unreadable. The last `retained` entries before the end of the newest snapshot are retained too, for followers that
 /// are slightly behind.
-fn purge_limit(previous: Option<u64>, newest: u64, kept: u64) -> Option<u64> {
+fn purge_limit(previous: Option<u64>, newest: u64, retained: u64) -> Option<u64> {
     let previous = previous.filter(|previous| *previous < newest)?;
-    newest.checked_sub(kept).map(|upto| upto.min(previous))
+    newest.checked_sub(retained).map(|upto| upto.min(previous))
 }
 
 #[cfg(test)]
@@ -89,8 +89,8 @@ mod tests {
             ((Some(500), 500, 10), None, "nothing was applied since the last one"),
             ((Some(3), 5, 10), None, "all are kept"),
         ];
-        for ((previous, newest, kept), expected, why) in cases {
-            assert_eq!(purge_limit(previous, newest, kept), expected, "{why}");
+        for ((previous, newest, retained), expected, why) in cases {
+            assert_eq!(purge_limit(previous, newest, retained), expected, "{why}");
         }
     }
 }

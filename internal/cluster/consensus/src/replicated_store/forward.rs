@@ -8,7 +8,7 @@ use jaco_state::{Command, Commit, Entry, Leadership, ProposeError, Stamp};
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
-use super::append::{append, outcome};
+use super::append::{append, to_commit_result};
 use super::batching::Arrival;
 use super::{Inner, read};
 use crate::raft::Reply;
@@ -48,13 +48,13 @@ pub(super) async fn forward<R: Runtime>(
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
         }
-        let mut change = inner.leader_change();
+        let mut leader_change = inner.leader_change();
         let attempt = match inner.leadership() {
             Leadership::Leader { term } => match append(inner, &command, term, deadline, Arrival::Single).await {
                 Err(ProposeError::NoLeader) => Err(AttemptError::NotWritten(ProposeError::NoLeader)),
-                written => return outcome(&command, written?),
+                written => return to_commit_result(&command, written?),
             },
-            Leadership::Follower { leader: _ } => match inner.other_leader() {
+            Leadership::Follower { leader: _ } => match inner.remote_leader() {
                 Some(leader) => {
                     let proposal = ProposalRequest { entry: command.encode_entry(stamp), hops: 1 };
                     send(inner, &leader, proposal, deadline).await
@@ -64,13 +64,13 @@ pub(super) async fn forward<R: Runtime>(
         };
         let error = match attempt {
             Ok((index, reply)) => {
-                let commit = outcome(&command, (index, reply))?;
+                let commit = to_commit_result(&command, (index, reply))?;
                 return wait_until_applied(inner, commit, deadline).await;
             }
             Err(AttemptError::Final(error)) => return Err(error),
             Err(AttemptError::NotWritten(error)) => error,
         };
-        if !change.wait(retry_deadline, inner.timing.retry).await {
+        if !leader_change.wait(retry_deadline, inner.timing.retry).await {
             return Err(error);
         }
     }
@@ -151,7 +151,7 @@ pub(super) async fn receive_all<R: Runtime>(
     from: NodeId,
     request: ProposalsRequest,
 ) -> ProposalsReply {
-    let arrival = if request.proposals.len() > 1 { Arrival::Together } else { Arrival::Single };
+    let arrival = if request.proposals.len() > 1 { Arrival::Batched } else { Arrival::Single };
     let received = request.proposals.into_iter().map(|proposal| receive(inner, from, proposal, arrival));
     futures_util::future::join_all(received).await.into_iter().collect()
 }
@@ -179,7 +179,7 @@ pub(super) async fn receive<R: Runtime>(
             authorize(inner, from, &command, term, deadline).await?;
             append(inner, &command, term, deadline, arrival).await
         }
-        Leadership::Follower { leader: _ } => match inner.other_leader() {
+        Leadership::Follower { leader: _ } => match inner.remote_leader() {
             // A command whose actor is a node is accepted only from that node, so it is not forwarded again. The sender
             // finds the next leader itself.
             Some(leader) if request.hops < MAX_HOPS && !inner.forwarded_writes.actor_is_node(&command) => {

@@ -24,11 +24,11 @@ impl<R: Runtime> Inner<R> {
             return Leadership::Follower { leader: leader.filter(|leader| !stopped && *leader != self.node_id) };
         }
         let mut voter_sets = metrics.membership_config.membership().get_joint_config().iter();
-        let alone =
+        let is_only_voter =
             voter_sets.len() > 0 && voter_sets.all(|voters| voters.len() == 1 && voters.contains(&self.node_id.0));
         let lease = self.timing.election_max;
         let confirmed = metrics.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < lease);
-        if alone || confirmed {
+        if is_only_voter || confirmed {
             Leadership::Leader { term: metrics.current_term }
         } else {
             Leadership::Follower { leader: None }
@@ -55,7 +55,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Returns the leader, if it is another node.
-    pub(super) fn other_leader(&self) -> Option<RaftTarget> {
+    pub(super) fn remote_leader(&self) -> Option<RaftTarget> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != self.node_id.0)?;
@@ -63,17 +63,17 @@ impl<R: Runtime> Inner<R> {
         Some(RaftTarget { node_id: NodeId(leader), address: peer.address.clone() })
     }
 
-    /// Returns whether a node other than `former` is the leader, or the store has stopped.
-    pub(super) fn has_successor(&self, former: NodeId) -> bool {
+    /// Returns whether a node other than `former_leader` is the leader, or the store has stopped.
+    pub(super) fn has_successor(&self, former_leader: NodeId) -> bool {
         let is_leader = matches!(self.leadership(), Leadership::Leader { .. });
-        is_leader || self.has_failed() || self.other_leader().is_some_and(|leader| leader.node_id != former)
+        is_leader || self.has_failed() || self.remote_leader().is_some_and(|leader| leader.node_id != former_leader)
     }
 
-    /// Resolves when a node other than `former` is the leader, or the store stops. Never resolves after the deadline.
-    pub(super) async fn until_replaced(&self, former: NodeId, deadline: Instant) {
+    /// Resolves when a node other than `former_leader` is the leader, or the store stops. Never resolves after the deadline.
+    pub(super) async fn until_replaced(&self, former_leader: NodeId, deadline: Instant) {
         loop {
             let mut change = self.leader_change();
-            if self.has_successor(former) {
+            if self.has_successor(former_leader) {
                 return;
             }
             if !change.wait(deadline, self.timing.retry).await && !self.has_failed() {
@@ -114,7 +114,7 @@ impl<R: Runtime> Inner<R> {
             | ProposeError::OutcomeUnknown => RejectionCode::Malformed,
         };
         Rejection {
-            leader: self.other_leader().map(|leader| leader.node_id.0),
+            leader: self.remote_leader().map(|leader| leader.node_id.0),
             ..Rejection::new(code, error.to_string())
         }
     }

@@ -63,7 +63,7 @@ pub enum MembershipError {
     Stopped,
 }
 
-type Written<R> = Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
+type ChangeResult<R> = Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
 
 impl<R: Runtime> ReplicatedStore<R> {
     /// Adds a node as a learner, or changes the address of a node in the Raft group. Does not wait for the node to
@@ -73,7 +73,7 @@ impl<R: Runtime> ReplicatedStore<R> {
     /// See [`MembershipError`]. Fails after the request timeout in [`Limits`](crate::Limits). Safe to retry.
     pub async fn add_learner(&self, target: RaftTarget) -> Result<u64, MembershipError> {
         // Update the address before the commit, because the node that moved may be needed for the quorum.
-        self.inner.network.address_from_membership(&target);
+        self.inner.network.update_address_from_membership(&target);
         let nodes = BTreeMap::from([(target.node_id.0, RaftNode { address: target.address })]);
         self.inner.change(ChangeMembers::SetNodes(nodes)).await
     }
@@ -84,8 +84,8 @@ impl<R: Runtime> ReplicatedStore<R> {
     /// # Errors
     /// See [`MembershipError`]. Fails after the request timeout in [`Limits`](crate::Limits). Safe to retry.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<u64, MembershipError> {
-        let known = self.inner.members();
-        if let Some(node) = voters.iter().find(|voter| !known.contains_key(voter)) {
+        let members = self.inner.members();
+        if let Some(node) = voters.iter().find(|voter| !members.contains_key(voter)) {
             return Err(MembershipError::NotAMember { node: *node });
         }
         self.inner.change(ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|voter| voter.0).collect())).await
@@ -144,7 +144,7 @@ impl<R: Runtime> Inner<R> {
         }
         let deadline = Instant::now() + self.limits.request_timeout;
         let written = tokio::time::timeout_at(deadline, self.raft.change_membership(change, true));
-        outcome::<R>(written.await.map_err(|_elapsed| MembershipError::OutcomeUnknown)?)
+        to_membership_result::<R>(written.await.map_err(|_elapsed| MembershipError::OutcomeUnknown)?)
     }
 
     async fn transfer(&self, to: NodeId) -> Result<(), MembershipError> {
@@ -190,7 +190,7 @@ impl<R: Runtime> Inner<R> {
     }
 }
 
-fn outcome<R: Runtime>(written: Written<R>) -> Result<u64, MembershipError> {
+fn to_membership_result<R: Runtime>(written: ChangeResult<R>) -> Result<u64, MembershipError> {
     match written {
         Ok(response) => Ok(response.log_id.index),
         Err(RaftError::Fatal(_)) => Err(MembershipError::Stopped),

@@ -14,10 +14,12 @@ use super::lease_alarm::LeaseAlarm;
 use super::predecessor::LastLeader;
 use super::quorum_contact::QuorumContact;
 use super::self_check_loop::SelfCheckLoop;
-use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward, timer};
+use super::{
+    Inner, OpenError, RaftHandle, ReplicatedStore, UnsupportedFeatureLevel, batching, compaction, forward, timer,
+};
 use crate::log::{FileLog, FileLogOptions, LogStorage};
 use crate::options::{Limits, Options, Timing};
-use crate::owner::{Incarnation, open_owner};
+use crate::owner::{Incarnation, open_identity_file};
 use crate::quota_monitor::QuotaMonitor;
 use crate::raft::{LogAdapter, Machine, MachineShared, PeerNetwork, SnapshotThreshold};
 use crate::runtime::Runtime;
@@ -47,16 +49,16 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
             loaded.map_err(|error| OpenError::Raft { reason: error.to_string() })??
         }
     };
-    TooOld::check(&loaded.machine.view(), options.feature_level)?;
+    UnsupportedFeatureLevel::check(&loaded.machine.view(), options.feature_level)?;
     let hub = Hub::new(loaded.machine.view(), options.limits.hub);
-    let policy = SnapshotThreshold {
+    let snapshot_threshold = SnapshotThreshold {
         entries: options.limits.snapshot_after_entries,
         bytes: options.limits.snapshot_after_bytes,
     };
     let quota_monitor = QuotaMonitor::new(options.limits.store_quota_bytes);
-    let shared = MachineShared::new(hub, loaded.snapshots, policy, options.feature_level, quota_monitor);
-    let viewed = shared.clone();
-    let gate = Gate::new(&options.address, &sequence, move || viewed.hub.view());
+    let shared = MachineShared::new(hub, loaded.snapshots, snapshot_threshold, options.feature_level, quota_monitor);
+    let gate_machine = shared.clone();
+    let gate = Gate::new(&options.address, &sequence, move || gate_machine.hub.view());
     let network = PeerNetwork::new(
         options.transport.clone(),
         options.node_id,
@@ -78,7 +80,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         gate,
         address: options.address,
         feature_level: options.feature_level,
-        installing: tokio::sync::Mutex::new(()),
+        install_lock: tokio::sync::Mutex::new(()),
         chunk_stored: tokio::sync::Notify::new(),
         log: loaded.log,
         machine: shared,
@@ -90,7 +92,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         leader_missed: tokio::sync::Notify::new(),
         last_read: timer::LastRead::default(),
         quorum_contact: QuorumContact::default(),
-        forwarded_writes: options.forwarded_writes,
+        forwarded_writes: options.write_authorizer,
         limits: options.limits,
         timing: options.timing,
         observer: options.observer,
@@ -126,7 +128,7 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
     }
     jaco_fs::create_directory(&directory, 0o700)
         .map_err(|source| OpenError::Directory { path: directory.clone(), source })?;
-    let incarnation = open_owner(&directory, options.node_id, incarnation)?;
+    let incarnation = open_identity_file(&directory, options.node_id, incarnation)?;
     let snapshots: Arc<dyn SnapshotStorage> = match &options.snapshots {
         Some(snapshots) => snapshots.clone(),
         None => SnapshotStore::directory(directory.join("snapshots"))?,
@@ -157,10 +159,14 @@ fn finish_load(
         Some((machine, snapshot)) => (machine, Some(snapshot)),
         None => (StateMachine::new(), None),
     };
-    let held = snapshot.as_ref().map(|snapshot| snapshot.meta.position().0);
+    let snapshot_index = snapshot.as_ref().map(|snapshot| snapshot.meta.position().0);
     match purged {
-        Some(purged) if held.is_none_or(|held| held < purged) => {
-            Err(OpenError::SnapshotMissing { path: directory.join("snapshots"), snapshot: held.unwrap_or(0), purged })
+        Some(purged) if snapshot_index.is_none_or(|snapshot_index| snapshot_index < purged) => {
+            Err(OpenError::SnapshotMissing {
+                path: directory.join("snapshots"),
+                snapshot: snapshot_index.unwrap_or(0),
+                purged,
+            })
         }
         Some(_) | None => Ok(Loaded { incarnation, log, snapshots, machine, snapshot }),
     }
@@ -214,11 +220,11 @@ async fn start<R: Runtime>(
     machine: Machine<R>,
     network: PeerNetwork,
 ) -> Result<RaftHandle<R>, OpenError> {
-    let failed = |reason: String| OpenError::Raft { reason };
-    let config = config(&options.timing).validate().map_err(|error| failed(error.to_string()))?;
+    let raft_error = |reason: String| OpenError::Raft { reason };
+    let config = config(&options.timing).validate().map_err(|error| raft_error(error.to_string()))?;
     let adapter = LogAdapter::new(log.clone());
     let raft = Raft::new(options.node_id.0, Arc::new(config), network, adapter, machine).await;
-    raft.map_err(|error| failed(error.to_string()))
+    raft.map_err(|error| raft_error(error.to_string()))
 }
 
 /// Fails the store if the log or Raft stops on its own.

@@ -18,8 +18,8 @@ pub(super) async fn open_joined(options: Options, record: &JoinRecord) -> Result
         Err(OpenError::Owner(OwnerError::OtherIncarnation { .. })) if !record.peers.is_empty() => {}
         opened => return opened,
     }
-    let before = options.clone();
-    let removed = tokio::task::spawn_blocking(move || remove_if_empty(&before)).await;
+    let cleanup_options = options.clone();
+    let removed = tokio::task::spawn_blocking(move || remove_if_empty(&cleanup_options)).await;
     removed.map_err(|error| OpenError::Raft { reason: error.to_string() })??;
     ReplicatedStore::open(options).await
 }
@@ -135,6 +135,6 @@ mod tests {
         store.halt().await;
         drop(store);
         let error = ReplicatedStore::open(options(&dir)).await.err().unwrap();
-        assert!(matches!(error, OpenError::TooOld(_)), "{error}");
+        assert!(matches!(error, OpenError::UnsupportedFeatureLevel(_)), "{error}");
     }
 }

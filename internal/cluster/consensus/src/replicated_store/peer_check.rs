@@ -33,20 +33,20 @@ pub(super) struct PeerCheckResults {
     /// The nodes that have applied an entry that this node should have but lacks.
     pub nodes_ahead: BTreeSet<NodeId>,
     /// The address of another machine that responds as this node.
-    pub original: Option<String>,
+    pub original_address: Option<String>,
 }
 
 impl<R: Runtime> Inner<R> {
     /// Returns this node's state, and its evidence about the node `subject`.
-    pub(super) fn check_reply(&self, of: NodeId) -> CheckReply {
+    pub(super) fn check_reply(&self, subject: NodeId) -> CheckReply {
         let view = self.machine.hub.view();
         let log = self.log.state();
         let membership = membership_from_raft(self.raft.metrics().borrow_watched().membership_config.membership());
-        let is_useful = view.index() > 0 && rules::is_only_voter(&membership, of);
+        let is_subject_only_voter = view.index() > 0 && rules::is_only_voter(&membership, subject);
         CheckReply {
-            applied: is_useful.then(|| LogId { term: view.term(), index: view.index() }),
-            machine: self.gate.machine(),
-            evidence: self.gate.evidence(&view, of),
+            applied: is_subject_only_voter.then(|| LogId { term: view.term(), index: view.index() }),
+            machine: self.gate.machine_info(),
+            evidence: self.gate.evidence(&view, subject),
             original: String::new(),
             leads: matches!(self.leadership(), Leadership::Leader { .. }),
             term: log.vote.map_or(0, |vote| vote.term),
@@ -62,11 +62,11 @@ impl<R: Runtime> Inner<R> {
         requester: Option<&MachineInfo>,
         request: CheckRequest,
     ) -> CheckReply {
-        let original = match requester {
+        let original_address = match requester {
             Some(requester) if !request.is_probe && !requester.is_copy => self.find_original(node, requester).await,
             Some(_) | None => None,
         };
-        CheckReply { original: original.unwrap_or_default(), ..self.check_reply(node) }
+        CheckReply { original: original_address.unwrap_or_default(), ..self.check_reply(node) }
     }
 
     /// Returns a node's known address, if `requester` is at another address and is a clone of the machine there.
@@ -84,8 +84,8 @@ impl<R: Runtime> Inner<R> {
     }
 
     async fn query(&self, node_id: NodeId, address: String, request: CheckRequest) -> Option<CheckReply> {
-        let deadline = if request.is_probe { PROBE_TIMEOUT } else { QUERY_TIMEOUT };
-        match self.network.call(RaftTarget { node_id, address }, PeerCall::Check(request), deadline).await {
+        let timeout = if request.is_probe { PROBE_TIMEOUT } else { QUERY_TIMEOUT };
+        match self.network.call(RaftTarget { node_id, address }, PeerCall::Check(request), timeout).await {
             Ok(PeerReply::Check(reply)) => Some(reply),
             Ok(_) | Err(_) => None,
         }
@@ -93,10 +93,10 @@ impl<R: Runtime> Inner<R> {
 
     /// Returns the peers, each with every address that it may currently have. The previous round's results may contain
     /// addresses that are missing from this node's disk.
-    fn peer_addresses(&self, earlier: &PeerCheckResults) -> BTreeSet<(NodeId, String)> {
+    fn peer_addresses(&self, previous: &PeerCheckResults) -> BTreeSet<(NodeId, String)> {
         let view = self.machine.hub.view();
-        let own = self.check_reply(self.node_id);
-        let newest = earlier.replies.values().chain([&own]).max_by_key(|reply| rules::rank(reply.last));
+        let local = self.check_reply(self.node_id);
+        let newest = previous.replies.values().chain([&local]).max_by_key(|reply| rules::log_order(reply.last));
         let members = newest.into_iter().flat_map(|reply| &reply.membership.members);
         let members = members.map(|member| (NodeId(member.node_id), member.address.clone()));
         let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
@@ -104,8 +104,8 @@ impl<R: Runtime> Inner<R> {
         let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
         // A clone also queries its original, so that the original reports the clone in its status like the other nodes
         // do.
-        if let SelfCheck::Cloned { original } = self.gate.check() {
-            all.insert((self.node_id, original));
+        if let SelfCheck::Cloned { original: original_address } = self.gate.check() {
+            all.insert((self.node_id, original_address));
         }
         all
     }
@@ -120,38 +120,38 @@ impl<R: Runtime> Inner<R> {
         }
         let log = self.log.clone();
         let found = blocking(log.blocks(), move || log.read(entry.index..entry.index.saturating_add(1), 0)).await;
-        found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
+        found.is_ok_and(|found| found.first().is_some_and(|local| local.id != entry))
     }
 
     /// Concurrently queries the selected nodes and probes this node's known address. The gate checks each response for
     /// evidence of a restore.
-    pub(super) async fn query_peers(&self, earlier: &PeerCheckResults, selection: PeerSelection) -> PeerCheckResults {
-        let own = self.gate.machine();
+    pub(super) async fn query_peers(&self, previous: &PeerCheckResults, selection: PeerSelection) -> PeerCheckResults {
+        let local = self.gate.machine_info();
         let query =
             |(node, address)| self.query(node, address, CheckRequest::default()).map(move |reply| (node, reply));
         let mut queries: FuturesUnordered<_> =
-            selection.choose(self.peer_addresses(earlier)).into_iter().map(query).collect();
-        let mut probe = std::pin::pin!(self.find_original(self.node_id, &own));
+            selection.choose(self.peer_addresses(previous)).into_iter().map(query).collect();
+        let mut probe = std::pin::pin!(self.find_original(self.node_id, &local));
         let mut results = PeerCheckResults::default();
-        let mut is_probing = !own.is_copy;
-        while results.original.is_none() {
+        let mut is_probing = !local.is_copy;
+        while results.original_address.is_none() {
             tokio::select! {
                 biased;
-                original = &mut probe, if is_probing => (results.original, is_probing) = (original, false),
+                original_address = &mut probe, if is_probing => (results.original_address, is_probing) = (original_address, false),
                 Some((node, reply)) = queries.next() => {
                     let Some(reply) = reply.filter(|reply| !reply.machine.is_copy) else { continue };
                     if !self.gate.is_ahead(&self.machine.hub.view(), node) {
-                        self.gate.examine(reply.evidence, &self.log.state());
+                        self.gate.check_evidence(reply.evidence, &self.log.state());
                         if self.lacks_entry(reply.applied).await {
                             self.gate.record_restored();
                             results.nodes_ahead.insert(node);
                         }
                     }
-                    results.original = Some(reply.original.clone()).filter(|original| !original.is_empty());
-                    let own = self.gate.machine();
+                    results.original_address = Some(reply.original.clone()).filter(|original_address| !original_address.is_empty());
+                    let local = self.gate.machine_info();
                     // Stop after the leader's response, so that a restart does not wait for an offline node. A restored
                     // node needs all responses to compute its `Floor`, and a clone must report to all nodes.
-                    if reply.leads && !own.is_put_back && !own.is_copy {
+                    if reply.leads && !local.is_put_back && !local.is_copy {
                         queries.clear();
                     }
                     results.replies.insert(node, reply);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jaco_state::{Command, Commit, Leadership, ProposeError};
 use tokio::time::Instant;
 
-use super::append::{append, outcome};
+use super::append::{append, to_commit_result};
 use super::batching::Arrival;
 use super::{Inner, forward};
 use crate::runtime::Runtime;
@@ -26,7 +26,7 @@ pub(super) async fn propose<R: Runtime>(
         Leadership::Follower { leader: _ } => Err(ProposeError::NoLeader),
     };
     let commit = match written {
-        Ok(written) => outcome(&command, written)?,
+        Ok(written) => to_commit_result(&command, written)?,
         // Boxed because it would otherwise enlarge every proposal's future.
         Err(ProposeError::NoLeader) => Box::pin(forward::forward(inner, command, deadline)).await?,
         Err(error) => return Err(error),

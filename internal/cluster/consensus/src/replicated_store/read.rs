@@ -35,7 +35,7 @@ async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, retry_limit: Duration) -> 
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
         }
-        let mut change = inner.leader_change();
+        let mut leader_change = inner.leader_change();
         let attempted = tokio::select! {
             biased;
             // An attempt may be waiting for a response that a stopping store no longer needs.
@@ -48,14 +48,14 @@ async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, retry_limit: Duration) -> 
             Ok(Err(error)) => error,
             Err(_elapsed) => return Err(ProposeError::QuorumLost),
         };
-        if !change.wait(retry_limit, inner.timing.retry).await {
+        if !leader_change.wait(retry_limit, inner.timing.retry).await {
             return Err(if inner.has_failed() { ProposeError::Stopped } else { last_error });
         }
     }
 }
 
 async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError> {
-    match inner.other_leader() {
+    match inner.remote_leader() {
         None => {
             let started = Instant::now();
             inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|error| read_error(&error))?;

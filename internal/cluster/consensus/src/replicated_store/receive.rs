@@ -18,8 +18,9 @@ use super::{Inner, ReplicatedStore, forward, read};
 use crate::data_dir::is_disk_full;
 use crate::log::{LogEntry, WriteKind};
 use crate::raft::{
-    AppendRange, Types, append_response_from_raft, append_to_raft, appended_from_raft, raft_snapshot, transfer_to_raft,
-    transferred_from_raft, vote_from_raft, vote_reply_from_raft, vote_request_to_raft, vote_to_raft,
+    AppendRange, Types, append_response_from_raft, append_result_from_raft, append_to_raft, raft_snapshot,
+    transfer_reply_from_raft, transfer_to_raft, vote_from_raft, vote_reply_from_raft, vote_request_to_raft,
+    vote_to_raft,
 };
 use crate::runtime::{Runtime, blocking};
 use crate::snapshot::{ReceiveError, Received};
@@ -54,7 +55,7 @@ impl<R: Runtime> PeerService for ReplicatedStore<R> {
                 Box::pin(async move { response.await.encode() })
             }
             Err(error) => {
-                let rejected = self.inner.response(PeerReply::Refused(unreadable(&error)));
+                let rejected = self.inner.response(PeerReply::Refused(decode_rejection(&error)));
                 Box::pin(std::future::ready(rejected.encode()))
             }
         }
@@ -63,12 +64,13 @@ impl<R: Runtime> PeerService for ReplicatedStore<R> {
     fn receive_stream_encoded(&self, from: NodeId, requests: BoxStream<Bytes>) -> BoxStream<Bytes> {
         // The first undecodable message ends the stream, and the last response gives the reason.
         let requests = requests.map(PeerRequest::decode);
-        let replies = serve_stream(self.inner.clone(), from, requests.map(|read| read.map_err(|e| unreadable(&e))));
+        let replies =
+            serve_stream(self.inner.clone(), from, requests.map(|read| read.map_err(|e| decode_rejection(&e))));
         Box::pin(replies.map(|response| response.encode()))
     }
 }
 
-fn unreadable(error: &MessageError) -> Rejection {
+fn decode_rejection(error: &MessageError) -> Rejection {
     let code = match error {
         MessageError::OtherFormat { .. } => RejectionCode::NewerFormat,
         MessageError::NotAMessage | MessageError::Malformed { .. } => RejectionCode::Malformed,
@@ -86,7 +88,7 @@ fn malformed(error: &io::Error) -> Rejection {
 
 impl<R: Runtime> Inner<R> {
     fn response(&self, reply: PeerReply) -> PeerResponse {
-        PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.own(), answer: reply }
+        PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.local_ms(), reply }
     }
 
     /// Checks that a request comes from its claimed sender, is addressed to this node, and has this cluster's
@@ -108,8 +110,8 @@ impl<R: Runtime> Inner<R> {
             let message = format!("the request is for node {}, but this is node {}", request.to, self.node_id);
             return rejected(RejectionCode::OtherNode, message);
         }
-        let voting = request.call.voter();
-        if request.from != from || voting.is_some_and(|voter| voter != from.0) {
+        let claimed = request.call.claimed_sender();
+        if request.from != from || claimed.is_some_and(|claimed_sender| claimed_sender != from.0) {
             return rejected(
                 RejectionCode::OtherSender,
                 format!("the request claims a sender other than the authenticated node {from}"),
@@ -118,7 +120,7 @@ impl<R: Runtime> Inner<R> {
         let mut stopping = self.stopping.subscribe();
         tokio::select! {
             biased;
-            allowed = self.gate.may_serve(from, request.preface.as_ref(), &request.call, || self.log.state()) => allowed?,
+            allowed = self.gate.may_serve(from, request.header.as_ref(), &request.call, || self.log.state()) => allowed?,
             _ = stopping.wait_for(|stopping| *stopping) => {}
         }
         if self.has_failed() { Err(stopped()) } else { Ok(()) }
@@ -127,7 +129,7 @@ impl<R: Runtime> Inner<R> {
 
 impl PeerCall {
     /// Returns the leader or candidate that a request names. Only that node itself may send the request.
-    fn voter(&self) -> Option<u64> {
+    fn claimed_sender(&self) -> Option<u64> {
         match self {
             PeerCall::Append(request) => Some(request.vote.node_id),
             PeerCall::Vote(request) | PeerCall::PreVote(request) => Some(request.vote.node_id),
@@ -140,15 +142,15 @@ impl PeerCall {
 
 async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerRequest) -> Result<PeerReply, Rejection> {
     inner.check(from, &request).await?;
-    inner.network.address_from_request(from, &request.address);
+    inner.network.update_address_from_request(from, &request.address);
     match request.call {
         PeerCall::Append(request) => {
             inner.record_leader_request(from);
-            let shape = AppendRange::of(&request);
+            let range = AppendRange::of(&request);
             let _reservation = reserve_space(inner, &request).await?;
             let request = append_to_raft::<R>(request).map_err(|error| malformed(&error))?;
             let response = inner.raft.append_entries(request).await.map_err(|_fatal| stopped())?;
-            Ok(PeerReply::Append(append_response_from_raft(&response, &shape)))
+            Ok(PeerReply::Append(append_response_from_raft(&response, &range)))
         }
         PeerCall::Vote(request) => {
             let response = inner.raft.vote(vote_request_to_raft(request)).await.map_err(|_fatal| stopped())?;
@@ -161,7 +163,7 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
         PeerCall::Transfer(request) => {
             let request = transfer_to_raft(request);
             let response = inner.raft.handle_transfer_leader(request).await.map_err(|_fatal| stopped())?;
-            Ok(PeerReply::Transfer(transferred_from_raft(&response)))
+            Ok(PeerReply::Transfer(transfer_reply_from_raft(&response)))
         }
         PeerCall::Snapshot(chunk) => receive_chunk(inner, chunk).await.map(PeerReply::Snapshot),
         PeerCall::Propose(request) => {
@@ -169,7 +171,7 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
         }
         PeerCall::Proposals(request) => Ok(PeerReply::Proposals(forward::receive_all(inner, from, request).await)),
         PeerCall::Check(check) => {
-            let requester = request.preface.as_ref().map(|header| &header.sender);
+            let requester = request.header.as_ref().map(|header| &header.sender);
             // Boxed because it would otherwise enlarge every request's future.
             Ok(PeerReply::Check(Box::pin(inner.handle_check(from, requester, check)).await))
         }
@@ -198,7 +200,7 @@ async fn receive_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: SnapshotChunk) 
 
 async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -> Result<ChunkReply, Rejection> {
     // The same snapshot may arrive a second time while the first is being installed.
-    let _one_at_a_time = inner.installing.lock().await;
+    let _one_at_a_time = inner.install_lock.lock().await;
     let vote = chunk.vote;
     let id = chunk.id;
     if inner.machine.hub.view().index() >= id.index {
@@ -217,8 +219,8 @@ async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -
         }
         Err(ReceiveError::Io(error)) => return Err(storage_rejection(&error)),
     };
-    let handed_over = raft_snapshot(snapshot.clone()).map_err(|error| malformed(&error))?;
-    let installed = inner.raft.install_full_snapshot(vote_to_raft(vote), handed_over).await;
+    let full_snapshot = raft_snapshot(snapshot.clone()).map_err(|error| malformed(&error))?;
+    let installed = inner.raft.install_full_snapshot(vote_to_raft(vote), full_snapshot).await;
     let installed = installed.map_err(|_fatal| stopped())?;
     let machine = inner.machine.clone();
     let cleaned_up = blocking(machine.snapshots.blocks(), move || machine.snapshots.clean_up(&snapshot)).await;
@@ -240,14 +242,14 @@ fn serve_stream<R: Runtime>(
     from: NodeId,
     requests: impl Stream<Item = Result<PeerRequest, Rejection>> + Send + 'static,
 ) -> BoxStream<PeerResponse> {
-    let begun = async move {
+    let responses = async move {
         let mut requests = Box::pin(requests.peekable());
         match requests.as_mut().peek().await {
             Some(Ok(PeerRequest { call: PeerCall::Proposals(_), .. })) => proposal_stream(inner, from, requests),
             Some(Ok(_) | Err(_)) | None => append_stream(inner, from, requests),
         }
     };
-    Box::pin(stream::once(begun).flatten())
+    Box::pin(stream::once(responses).flatten())
 }
 
 /// Executes proposals as they arrive, several messages at a time. A message that fails the checks is rejected without
@@ -261,8 +263,8 @@ fn proposal_stream<R: Runtime>(
         let inner = inner.clone();
         async move {
             let reply = match request {
-                Ok(request) => proposals(&inner, from, request).await,
-                Err(unreadable) => Err(unreadable),
+                Ok(request) => handle_proposals(&inner, from, request).await,
+                Err(decode_rejection) => Err(decode_rejection),
             };
             let is_open = reply.is_ok();
             (inner.response(reply.map_or_else(PeerReply::Refused, PeerReply::Proposals)), is_open)
@@ -275,7 +277,7 @@ fn proposal_stream<R: Runtime>(
     Box::pin(replies)
 }
 
-async fn proposals<R: Runtime>(
+async fn handle_proposals<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
     request: PeerRequest,
@@ -338,16 +340,16 @@ fn append_stream<R: Runtime>(
     requests: impl Stream<Item = Result<PeerRequest, Rejection>> + Send + 'static,
 ) -> BoxStream<PeerResponse> {
     let in_flight = Arc::new(Mutex::new(InFlight::default()));
-    let accepting = in_flight.clone();
-    let responding = in_flight.clone();
-    let ending = in_flight;
-    let serving = inner.clone();
+    let accept_state = in_flight.clone();
+    let reply_state = in_flight.clone();
+    let end_state = in_flight;
+    let shared_inner = inner.clone();
     let accepted = requests.then(move |request| {
-        let inner = serving.clone();
+        let inner = shared_inner.clone();
         async move { accept(&inner, from, request?).await }
     });
     let accepted = accepted.scan((), move |(), accepted| {
-        let mut in_flight = accepting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = accept_state.lock().unwrap_or_else(PoisonError::into_inner);
         let request = match accepted {
             Ok((request, reserved)) => {
                 in_flight.reserved.push_back(reserved);
@@ -362,13 +364,13 @@ fn append_stream<R: Runtime>(
     });
     let replies = inner.raft.stream_append(accepted).map(move |appended| {
         // Dropped outside of the lock.
-        let _written = responding.lock().unwrap_or_else(PoisonError::into_inner).reserved.pop_front();
+        let _reservation = reply_state.lock().unwrap_or_else(PoisonError::into_inner).reserved.pop_front();
         match appended {
-            Ok(appended) => PeerReply::Append(appended_from_raft::<R>(&appended)),
+            Ok(appended) => PeerReply::Append(append_result_from_raft::<R>(&appended)),
             Err(_fatal) => PeerReply::Refused(stopped()),
         }
     });
-    let last = stream::once(async move { ending.lock().unwrap_or_else(PoisonError::into_inner).rejected.take() });
+    let last = stream::once(async move { end_state.lock().unwrap_or_else(PoisonError::into_inner).rejected.take() });
     let last = last.filter_map(|rejection| std::future::ready(rejection.map(PeerReply::Refused)));
     Box::pin(replies.chain(last).map(move |reply| inner.response(reply)))
 }

@@ -48,7 +48,7 @@ pub(super) struct SelfCheckLoop<R: Runtime> {
     /// The content of the file.
     stored: StoredSequence,
     randomness: Arc<dyn Randomness>,
-    opened: Instant,
+    opened_at: Instant,
     /// The node's known address when the store was opened, if it differs from this machine's address.
     former_address: Option<String>,
     results: PeerCheckResults,
@@ -65,16 +65,16 @@ impl<R: Runtime> SelfCheckLoop<R> {
         stored: StoredSequence,
         randomness: Arc<dyn Randomness>,
     ) -> Self {
-        let opened = Instant::now();
+        let opened_at = Instant::now();
         let results = PeerCheckResults::default();
         let former_address = store.inner.former_address(&store.view());
-        let rotation = Rotation::of(store.inner.node_id);
+        let rotation = Rotation::for_node(store.inner.node_id);
         let self_check = SelfCheckLoop {
             store,
             file,
             stored,
             randomness,
-            opened,
+            opened_at,
             former_address,
             results,
             rotation,
@@ -183,8 +183,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
             }
             // Defer the new sequence number. The probe would carry it to the original, which would then consider itself
             // restored from a snapshot.
-            SelfCheck::Passed if self.has_just_moved_alone(&view) => self.probe_former_address().await,
-            SelfCheck::Passed | SelfCheck::CaughtUp if self.is_due(&view) => {
+            SelfCheck::Passed if self.is_recently_moved_single_node(&view) => self.probe_former_address().await,
+            SelfCheck::Passed | SelfCheck::CaughtUp if self.is_sequence_number_due(&view) => {
                 self.next_sequence_number().await.map(drop)
             }
             SelfCheck::Passed | SelfCheck::CaughtUp => Ok(()),
@@ -195,7 +195,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
     async fn query_peers(&mut self, peers: PeerSelection) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
         self.results = self.unless_stopped(inner.query_peers(&self.results, peers)).await?;
-        if let Some(original) = self.results.original.clone() {
+        if let Some(original) = self.results.original_address.clone() {
             return self.become_clone(original).await;
         }
         let view = self.store.view();
@@ -212,7 +212,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
                 inner.gate.set_unconfirmed(no_response && inner.is_sole_voter());
                 self.set_result(SelfCheck::Passed).await;
             }
-            SelfCheck::Pending if self.opened.elapsed() >= CONFIRMATION_TIMEOUT => {
+            SelfCheck::Pending if self.opened_at.elapsed() >= CONFIRMATION_TIMEOUT => {
                 inner.gate.set_unconfirmed(true);
                 // The only voter needs no other node to operate, and its learners may be permanently offline.
                 self.set_result(if inner.is_sole_voter() { SelfCheck::Passed } else { SelfCheck::Unconfirmed }).await;
@@ -227,8 +227,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         Ok(())
     }
 
-    fn has_just_moved_alone(&self, view: &View) -> bool {
-        self.former_address.is_some() && view.count::<Node>() == 1 && self.opened.elapsed() < CONFIRMATION_TIMEOUT
+    fn is_recently_moved_single_node(&self, view: &View) -> bool {
+        self.former_address.is_some() && view.count::<Node>() == 1 && self.opened_at.elapsed() < CONFIRMATION_TIMEOUT
     }
 
     /// Probes the node's previous address. A single node has no peer to wait for, so it starts immediately, but its
@@ -236,8 +236,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
     async fn probe_former_address(&mut self) -> Result<(), PassError> {
         let Some(address) = self.former_address.clone() else { return Ok(()) };
         let inner = self.store.inner.clone();
-        let own = inner.gate.machine();
-        if self.unless_stopped(inner.is_clone_of(&address, inner.node_id, &own)).await? {
+        let local = inner.gate.machine_info();
+        if self.unless_stopped(inner.is_clone_of(&address, inner.node_id, &local)).await? {
             self.become_clone(address).await?;
         }
         Ok(())
@@ -267,11 +267,11 @@ impl<R: Runtime> SelfCheckLoop<R> {
         if inner.gate.check() != SelfCheck::Restored {
             return Ok(());
         }
-        let own = inner.check_reply(inner.node_id);
-        let floor =
-            Floor::of(inner.node_id, &own, &self.results.replies, &self.results.nodes_ahead).or(inner.gate.floor());
+        let local = inner.check_reply(inner.node_id);
+        let floor = Floor::compute(inner.node_id, &local, &self.results.replies, &self.results.nodes_ahead)
+            .or(inner.gate.floor());
         let Some(floor) = floor else { return Ok(()) };
-        let may_lead = rules::rank(own.last) >= rules::rank(floor.last);
+        let may_lead = rules::log_order(local.last) >= rules::log_order(floor.last);
         inner.gate.set_floor(floor);
         // A node whose log is below the floor must not start elections, because its outdated membership could make it
         // the only voter.
@@ -294,39 +294,41 @@ impl<R: Runtime> SelfCheckLoop<R> {
 
     /// Returns whether a new sequence number is due: once after each startup, and then periodically while the node
     /// stores container data or the cluster state is changing.
-    fn is_due(&self, view: &View) -> bool {
+    fn is_sequence_number_due(&self, view: &View) -> bool {
         let inner = &self.store.inner;
-        let has_changed =
-            |then: &View| view.changes_since(then).iter().any(|change| change.known_kind() != Some(Kind::NodeMark));
-        let is_old = |(at, then): &(Instant, View)| {
+        let has_changed = |old_view: &View| {
+            view.changes_since(old_view).iter().any(|change| change.known_kind() != Some(Kind::NodeMark))
+        };
+        let needs_renewal = |(at, old_view): &(Instant, View)| {
             at.elapsed() >= inner.limits.sequence_number_interval
-                && (rules::has_data(view, inner.node_id) || has_changed(then))
+                && (rules::has_data(view, inner.node_id) || has_changed(old_view))
         };
         // In a single-node cluster, the store is reverted together with the disk, so sequence numbers would detect
         // nothing. They are written only to keep a recorded address current.
         let is_useful = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
-        is_useful && self.last_written.as_ref().is_none_or(is_old)
+        is_useful && self.last_written.as_ref().is_none_or(needs_renewal)
     }
 
     /// Writes a new sequence number to disk and then to the store. Returns whether this node's view contains it.
     async fn next_sequence_number(&mut self) -> Result<bool, PassError> {
         let inner = self.store.inner.clone();
         let view = self.unless_stopped(self.store.linearizable_view()).await??;
-        let was_restored = inner.gate.machine().is_put_back;
+        let was_restored = inner.gate.machine_info().is_put_back;
         inner.compare_with_own_view(&view);
         let floor = inner.gate.floor();
-        if inner.gate.machine().is_put_back && !(was_restored && floor.is_some()) {
+        if inner.gate.machine_info().is_put_back && !(was_restored && floor.is_some()) {
             return Ok(false);
         }
-        let known = rules::known_sequence_number(&view, inner.node_id);
+        let recorded = rules::known_sequence_number(&view, inner.node_id);
         // An uncommitted sequence number is proposed again. If it were incremented instead, a clone and its original
         // could keep superseding each other's numbers.
-        if self.stored.mark.count <= known.count {
+        if self.stored.mark.count <= recorded.count {
             let next_sequence_number =
-                SequenceNumber { count: known.count.saturating_add(1), id: self.randomness.next_u64() };
+                SequenceNumber { count: recorded.count.saturating_add(1), id: self.randomness.next_u64() };
             self.save(StoredSequence { mark: next_sequence_number.into(), ..self.stored.clone() }).await?;
         }
-        let transaction = record(&view, inner.node_id, self.stored.mark.into(), &inner.address, floor.as_ref());
+        let transaction =
+            sequence_number_transaction(&view, inner.node_id, self.stored.mark.into(), &inner.address, floor.as_ref());
         let commit = self.unless_stopped(self.store.propose(transaction)).await??;
         let reached = tokio::time::timeout(inner.limits.request_timeout, self.store.reached(commit.index));
         let Ok(view) = self.unless_stopped(reached).await? else { return Ok(false) };
@@ -349,12 +351,12 @@ impl<R: Runtime> Inner<R> {
     /// learners' evidence instead, because it could not catch up without their responses.
     fn compare_with_own_view(&self, view: &View) {
         if !self.is_sole_voter() {
-            self.gate.examine(self.gate.evidence(view, self.node_id), &self.log.state());
+            self.gate.check_evidence(self.gate.evidence(view, self.node_id), &self.log.state());
         }
     }
 
     fn former_address(&self, view: &View) -> Option<String> {
-        rules::known_address(view, self.node_id).filter(|known| *known != self.address).map(str::to_owned)
+        rules::known_address(view, self.node_id).filter(|recorded| *recorded != self.address).map(str::to_owned)
     }
 
     fn has_moved(&self, view: &View) -> bool {
@@ -396,7 +398,7 @@ fn has_sequence_numbers(view: &View, node: NodeId) -> bool {
 }
 
 /// Builds the transaction that records a sequence number. A node with a floor was restored from a snapshot.
-fn record(
+fn sequence_number_transaction(
     view: &View,
     node: NodeId,
     next_sequence_number: SequenceNumber,
@@ -407,22 +409,22 @@ fn record(
     transaction.check_absent::<Tombstone>(node.to_string());
     let mut change = |node: NodeId, change: &dyn Fn(NodeMark) -> NodeMark| {
         let key = node.to_string();
-        let before = view.get::<NodeMark>(&key).cloned().unwrap_or(NodeMark::unmarked(node));
+        let before = view.get::<NodeMark>(&key).cloned().unwrap_or(NodeMark::initial(node));
         transaction.check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key)).put(change(before));
     };
-    let has_old_data = floor.is_some() && rules::has_data(view, node);
+    let has_reverted_data = floor.is_some() && rules::has_data(view, node);
     change(node, &|before| NodeMark {
         mark: next_sequence_number,
         address: address.to_owned(),
-        data_waits: before.data_waits || has_old_data,
+        data_waits: before.data_waits || has_reverted_data,
         ..before
     });
-    for learner in floor.iter().flat_map(|floor| &floor.ahead) {
+    for learner in floor.iter().flat_map(|floor| &floor.learners_ahead) {
         change(*learner, &|before| NodeMark { is_ahead: true, ..before });
     }
     if floor.is_some() {
         let hostname = view.get::<Node>(&node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
-        transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_old_data.to_string())]);
+        transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_reverted_data.to_string())]);
     }
     transaction
 }

@@ -27,7 +27,7 @@ pub struct Status {
     pub is_leader: bool,
     /// How long ago a quorum last confirmed this node as the leader. `None` if it is not the leader, or is not
     /// confirmed yet.
-    pub quorum_acked: Option<Duration>,
+    pub since_quorum_ack: Option<Duration>,
     /// Voters.
     pub voters: Vec<NodeId>,
     /// Learners.
@@ -35,7 +35,7 @@ pub struct Status {
     /// All voters and learners, sorted by node ID.
     pub members: Vec<MemberStatus>,
     /// Whether a membership change is in progress: it is not committed, or its second phase is still pending.
-    pub changing: bool,
+    pub is_changing_membership: bool,
     /// The target voters of a change of which only the first phase is committed. If the leader that started the change
     /// is gone, another change to these voters completes it.
     pub pending_voters: Option<Vec<NodeId>>,
@@ -76,7 +76,7 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
     let metrics = inner.raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
-    let voting: BTreeSet<u64> = membership.voter_ids().collect();
+    let voter_ids: BTreeSet<u64> = membership.voter_ids().collect();
     let last_index = metrics.last_log_index.unwrap_or(0);
     let members: Vec<MemberStatus> = membership
         .nodes()
@@ -88,29 +88,30 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
             MemberStatus {
                 node_id: NodeId(*node),
                 address: peer.address.clone(),
-                voter: voting.contains(node),
+                voter: voter_ids.contains(node),
                 matched,
                 lag: replicated.map(|_| last_index.saturating_sub(matched.unwrap_or(0))),
                 since_response: last_response.map(|at| at.elapsed()),
             }
         })
         .collect();
-    let of = |voter: bool| members.iter().filter(|member| member.voter == voter).map(|member| member.node_id).collect();
+    let node_ids =
+        |voter: bool| members.iter().filter(|member| member.voter == voter).map(|member| member.node_id).collect();
     let is_committed = metrics.membership_config == metrics.committed_membership_config;
     let joint = membership.get_joint_config();
-    let goal = if is_committed && joint.len() > 1 { joint.last() } else { None };
+    let target_voters = if is_committed && joint.len() > 1 { joint.last() } else { None };
     Status {
         applied_index,
         last_index,
         term: metrics.current_term,
         leader: metrics.current_leader.map(NodeId),
         is_leader: metrics.state.is_leader(),
-        quorum_acked: metrics.last_quorum_acked.as_ref().map(|acked| acked.elapsed()),
-        voters: of(true),
-        learners: of(false),
-        changing: metrics.membership_config != metrics.committed_membership_config
+        since_quorum_ack: metrics.last_quorum_acked.as_ref().map(|acked| acked.elapsed()),
+        voters: node_ids(true),
+        learners: node_ids(false),
+        is_changing_membership: metrics.membership_config != metrics.committed_membership_config
             || membership.get_joint_config().len() > 1,
-        pending_voters: goal.map(|voters| voters.iter().map(|voter| NodeId(*voter)).collect()),
+        pending_voters: target_voters.map(|voters| voters.iter().map(|voter| NodeId(*voter)).collect()),
         members,
         snapshot_index,
         log,

@@ -38,7 +38,7 @@ impl LastRead {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// The leader, with no other voter or learner.
-    Alone,
+    SingleNode,
     /// The leader, whose last read sent heartbeats this long ago.
     Leader(Option<Duration>),
     /// A follower of this leader, whose last request arrived this long ago.
@@ -59,7 +59,7 @@ impl Role {
     fn action(self, timing: &Timing) -> TimerAction {
         let idle = |delay| TimerAction { sends_heartbeat: false, may_elect: false, delay };
         match self {
-            Role::Alone => idle(SINGLE_NODE_DELAY),
+            Role::SingleNode => idle(SINGLE_NODE_DELAY),
             Role::Leader(Some(since_read)) if since_read < timing.heartbeat => {
                 idle(timing.heartbeat.saturating_sub(since_read))
             }
@@ -79,14 +79,15 @@ impl Role {
 struct LeaderLease {
     term: u64,
     /// The leadership lasts at least until this time. `None` for the only voter, which needs no confirmation.
-    until: Option<Instant>,
+    expires_at: Option<Instant>,
 }
 
 impl LeaderLease {
     /// Returns whether the node has definitely been the leader at every moment since an earlier check. The times must
     /// be compared, because no event signals a lease that expires and is renewed.
-    fn continues(self, earlier: LeaderLease, now: Instant) -> bool {
-        self.term == earlier.term && earlier.until.map_or(self.until.is_none(), |until| now < until)
+    fn is_continuous_since(self, previous: LeaderLease, now: Instant) -> bool {
+        self.term == previous.term
+            && previous.expires_at.map_or(self.expires_at.is_none(), |expires_at| now < expires_at)
     }
 }
 
@@ -119,9 +120,9 @@ impl<R: Runtime> Inner<R> {
 
     fn lease(&self) -> Option<LeaderLease> {
         // Read this first, because the lease may expire and be renewed while this function runs.
-        let until = if self.is_sole_voter() { None } else { Some(self.lease_end()) };
+        let expires_at = if self.is_sole_voter() { None } else { Some(self.lease_end()) };
         let Leadership::Leader { term } = self.leadership() else { return None };
-        Some(LeaderLease { term, until })
+        Some(LeaderLease { term, expires_at })
     }
 
     /// Returns the role, from the same metrics that [`Inner::leader_change`] watches, so that no change is missed
@@ -130,8 +131,9 @@ impl<R: Runtime> Inner<R> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state.is_leader() {
-            let is_alone = metrics.membership_config.membership().nodes().all(|(node, _)| *node == self.node_id.0);
-            return if is_alone { Role::Alone } else { Role::Leader(self.last_read.age()) };
+            let is_single_node =
+                metrics.membership_config.membership().nodes().all(|(node, _)| *node == self.node_id.0);
+            return if is_single_node { Role::SingleNode } else { Role::Leader(self.last_read.age()) };
         }
         let Some(leader) = metrics.current_leader.map(NodeId) else { return Role::Leaderless };
         // Requests from a deposed leader do not prevent this node from starting an election.
@@ -143,35 +145,35 @@ impl<R: Runtime> Inner<R> {
 
 /// Runs until the store stops.
 pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
-    let mut earlier = None;
+    let mut previous = None;
     while !*inner.stopping.borrow() {
-        let mut change = inner.leader_change();
+        let mut leader_change = inner.leader_change();
         let lease = inner.lease();
         if let Some(lease) = lease
-            && !earlier.is_some_and(|earlier| lease.continues(earlier, Instant::now()))
+            && !previous.is_some_and(|previous| lease.is_continuous_since(previous, Instant::now()))
         {
             inner.leadership_gained.send_replace(());
         }
-        earlier = lease;
+        previous = lease;
         let role = inner.role();
         // Take a follower's leader from `role`, because Raft publishes the role metrics before the other metrics, and a
         // follower does not check again while its leader keeps sending heartbeats.
         inner.quorum_contact.observe(match role {
             Role::Follower(leader, _) => Leadership::Follower { leader: Some(leader) },
-            Role::Alone | Role::Leader(_) | Role::Leaderless => inner.leadership(),
+            Role::SingleNode | Role::Leader(_) | Role::Leaderless => inner.leadership(),
         });
         let action = role.action(&inner.timing);
         inner.raft.runtime_config().tick(action.may_elect);
         if action.sends_heartbeat && inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        let awaits_confirmation = lease.is_none() && matches!(role, Role::Alone | Role::Leader(_));
+        let awaits_confirmation = lease.is_none() && matches!(role, Role::SingleNode | Role::Leader(_));
         if action.may_elect || awaits_confirmation {
             inner.leader_missed.notify_waiters();
         }
         tokio::select! {
             biased;
-            _is_running = change.next() => {}
+            _is_running = leader_change.next() => {}
             () = inner.delay(role, action) => {}
             () = inner.until_confirmed(), if awaits_confirmation => {}
         }
@@ -186,12 +188,12 @@ mod tests {
     fn leadership_continues_only_within_its_term_and_lease() {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
-        let lease = |term, until: Option<u64>| LeaderLease { term, until: until.map(at) };
-        assert!(lease(1, Some(900)).continues(lease(1, Some(600)), at(599)));
-        assert!(!lease(1, Some(900)).continues(lease(1, Some(600)), at(600)));
-        assert!(!lease(2, Some(900)).continues(lease(1, Some(600)), at(599)));
-        assert!(lease(1, None).continues(lease(1, None), at(5_000)));
-        assert!(!lease(1, Some(900)).continues(lease(1, None), at(599)), "a second voter has joined");
+        let lease = |term, expires_at: Option<u64>| LeaderLease { term, expires_at: expires_at.map(at) };
+        assert!(lease(1, Some(900)).is_continuous_since(lease(1, Some(600)), at(599)));
+        assert!(!lease(1, Some(900)).is_continuous_since(lease(1, Some(600)), at(600)));
+        assert!(!lease(2, Some(900)).is_continuous_since(lease(1, Some(600)), at(599)));
+        assert!(lease(1, None).is_continuous_since(lease(1, None), at(5_000)));
+        assert!(!lease(1, Some(900)).is_continuous_since(lease(1, None), at(599)), "a second voter has joined");
     }
 
     #[test]
@@ -201,7 +203,7 @@ mod tests {
             (action.sends_heartbeat, action.may_elect, action.delay.as_millis())
         };
         let following = |ms| Role::Follower(NodeId(1), Duration::from_millis(ms));
-        assert_eq!(action(Role::Alone), (false, false, 3_600_000));
+        assert_eq!(action(Role::SingleNode), (false, false, 3_600_000));
         assert_eq!(action(Role::Leader(None)), (true, false, 255));
         assert_eq!(action(Role::Leader(Some(Duration::from_millis(254)))), (false, false, 1));
         assert_eq!(action(Role::Leader(Some(Duration::from_millis(255)))), (true, false, 255));

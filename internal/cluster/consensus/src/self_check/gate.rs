@@ -94,8 +94,8 @@ impl Gate {
     /// Sets the result of a check. Evidence that arrived in the meantime overrides a passing result.
     pub(crate) fn set_result(&self, check: SelfCheck) {
         let state = self.state();
-        let is_overruled = state.is_restored && !matches!(check, SelfCheck::Cloned { .. });
-        self.publish(if is_overruled { SelfCheck::Restored } else { check });
+        let is_overridden = state.is_restored && !matches!(check, SelfCheck::Cloned { .. });
+        self.publish(if is_overridden { SelfCheck::Restored } else { check });
     }
 
     /// Lets a restored node take part normally again.
@@ -121,7 +121,7 @@ impl Gate {
     /// Sets the floor. A learner that is marked as ahead stays marked, because its later responses are not checked.
     pub(crate) fn set_floor(&self, mut floor: Floor) {
         let mut state = self.state();
-        floor.ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.ahead));
+        floor.learners_ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.learners_ahead));
         state.floor = Some(floor);
     }
 
@@ -134,7 +134,7 @@ impl Gate {
     }
 
     /// Returns this machine's description of itself, as sent to other nodes.
-    pub(crate) fn machine(&self) -> MachineInfo {
+    pub(crate) fn machine_info(&self) -> MachineInfo {
         let state = self.state();
         let is_clone = matches!(*self.check.borrow(), SelfCheck::Cloned { .. });
         MachineInfo {
@@ -155,13 +155,13 @@ impl Gate {
     /// nodes may not support the header.
     pub(crate) fn header(&self, to: NodeId, call: &PeerCall) -> Option<SelfCheckHeader> {
         let view = (self.view)();
-        let sender = self.machine();
+        let sender = self.machine_info();
         // After startup, the view may lag behind the disk.
         let has_sequence_numbers = view.cluster().is_some_and(ClusterMeta::has_sequence_numbers)
             || sender.mark.count > 0
             || sender.is_put_back;
-        let is_due = has_sequence_numbers || matches!(call, PeerCall::Check(_));
-        is_due.then(|| SelfCheckHeader { sender, evidence: self.evidence(&view, to) })
+        let needs_header = has_sequence_numbers || matches!(call, PeerCall::Check(_));
+        needs_header.then(|| SelfCheckHeader { sender, evidence: self.evidence(&view, to) })
     }
 
     /// Records the last entry that a node acknowledged while this node was the leader of `term`.
@@ -171,13 +171,13 @@ impl Gate {
         if entry.term == term {
             let mut state = self.state();
             let known = state.acknowledged.entry(node).or_insert(entry);
-            *known = std::cmp::max_by_key(*known, entry, |id| rules::rank(*id));
+            *known = std::cmp::max_by_key(*known, entry, |id| rules::log_order(*id));
         }
     }
 
     /// Compares evidence with this node's disk, and closes the gate if the disk was restored from a snapshot. `log`
     /// must be read after the evidence was received.
-    pub(crate) fn examine(&self, evidence: Evidence, log: &LogState) {
+    pub(crate) fn check_evidence(&self, evidence: Evidence, log: &LogState) {
         let term = log.vote.map_or(0, |vote| vote.term);
         let last = rules::log_end(log, &(self.view)());
         let state = self.state();
@@ -203,7 +203,7 @@ impl Gate {
     /// leave them in its state.
     pub(crate) fn is_ahead(&self, view: &View, node: NodeId) -> bool {
         view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.is_ahead)
-            || self.state().floor.as_ref().is_some_and(|floor| floor.ahead.contains(&node))
+            || self.state().floor.as_ref().is_some_and(|floor| floor.learners_ahead.contains(&node))
     }
 
     /// Checks whether this node may send a request.
@@ -229,7 +229,7 @@ impl Gate {
         if let Some(SelfCheckHeader { sender, evidence }) = header
             && !self.is_ahead(&view, from)
         {
-            self.examine(*evidence, &log());
+            self.check_evidence(*evidence, &log());
             let known = rules::known_sequence_number(&view, from);
             self.record_caller(from, sender, known);
             if sender.is_copy && !matches!(call, PeerCall::Check(_)) {
@@ -251,11 +251,11 @@ impl Gate {
         self.may_participate(&view, from, call)
     }
 
-    fn may_participate(&self, view: &View, other: NodeId, call: &PeerCall) -> Result<(), Rejection> {
+    fn may_participate(&self, view: &View, peer: NodeId, call: &PeerCall) -> Result<(), Rejection> {
         if matches!(call, PeerCall::Check(_)) {
             return Ok(());
         }
-        if self.is_ahead(view, other) {
+        if self.is_ahead(view, peer) {
             return exclude("one of the nodes has log entries that the only voter has lost");
         }
         let state = self.state();
@@ -293,7 +293,7 @@ impl Gate {
             at.elapsed() < FINDING_TTL
                 && (*finding != SelfCheckFinding::Restored || *known == rules::known_sequence_number(&view, *node))
         };
-        self.state().findings.iter().filter(|(key, seen)| applies(key, seen)).map(|(key, _)| key.clone()).collect()
+        self.state().findings.iter().filter(|(key, report)| applies(key, report)).map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -305,8 +305,8 @@ mod tests {
     #[test]
     fn a_second_floor_keeps_the_learners_that_are_ahead() {
         let gate = Gate::new("a:1", &StoredSequence::default(), View::default);
-        let floor = Floor { term: 1, last: LogId::default(), ahead: BTreeSet::new() };
-        gate.set_floor(Floor { ahead: [NodeId(2)].into(), ..floor });
+        let floor = Floor { term: 1, last: LogId::default(), learners_ahead: BTreeSet::new() };
+        gate.set_floor(Floor { learners_ahead: [NodeId(2)].into(), ..floor });
         gate.set_floor(floor);
         assert_eq!([2, 3].map(|id| gate.is_ahead(&View::default(), NodeId(id))), [true, false]);
     }

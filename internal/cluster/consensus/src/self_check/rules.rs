@@ -9,7 +9,7 @@ use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckReply, Evidence, MachineInfo, PeerCall};
 
 /// Returns the sort key by which Raft compares logs: the term and index of the last entry.
-pub(crate) fn rank(id: LogId) -> (u64, u64) {
+pub(crate) fn log_order(id: LogId) -> (u64, u64) {
     (id.term, id.index)
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn rank(id: LogId) -> (u64, u64) {
 /// too.
 pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
     let applied = LogId { term: view.term(), index: view.index() };
-    std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| rank(*id))
+    std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| log_order(*id))
 }
 
 /// Returns a node's committed sequence number.
@@ -52,7 +52,8 @@ pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {
 /// vote in this term, and a log that ends at `last`.
 pub(crate) fn is_restored(evidence: Evidence, sequence_number: SequenceNumber, term: u64, last: LogId) -> bool {
     // The leader of a later term may legitimately have replaced the entry, if it was never committed.
-    let lost_entry = evidence.acknowledged.is_some_and(|entry| term <= entry.term && rank(last) < rank(entry));
+    let lost_entry =
+        evidence.acknowledged.is_some_and(|entry| term <= entry.term && log_order(last) < log_order(entry));
     lost_entry || sequence_number.lacks(evidence.mark.into())
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct Floor {
     pub term: u64,
     pub last: LogId,
     /// The learners that have applied entries which no voter has anymore.
-    pub ahead: BTreeSet<NodeId>,
+    pub learners_ahead: BTreeSet<NodeId>,
 }
 
 impl Floor {
@@ -90,41 +91,43 @@ impl Floor {
     /// also suffices that all voters have responded, even if they were restored too, because no more information
     /// exists. This lets a cluster continue after all its servers were restored from snapshots. `nodes_ahead` are the
     /// nodes that have applied an entry that this node lacks.
-    pub(crate) fn of(
-        own: NodeId,
-        state: &CheckReply,
+    pub(crate) fn compute(
+        local_node: NodeId,
+        local_state: &CheckReply,
         replies: &BTreeMap<NodeId, CheckReply>,
         nodes_ahead: &BTreeSet<NodeId>,
     ) -> Option<Floor> {
         // Use the newest membership, because the node's own is as old as its restored disk.
-        let newest = replies.values().max_by_key(|reply| rank(reply.last))?;
-        let sets = &std::cmp::max_by_key(newest, state, |reply| rank(reply.last)).membership.voter_sets;
+        let newest = replies.values().max_by_key(|reply| log_order(reply.last))?;
+        let voter_sets =
+            &std::cmp::max_by_key(newest, local_state, |reply| log_order(reply.last)).membership.voter_sets;
         let mut voters = Vec::new();
-        for set in sets {
-            let others = set.node_ids.iter().map(|id| NodeId(*id)).filter(|node| *node != own);
-            let responded: Vec<&CheckReply> = others.clone().filter_map(|node| replies.get(&node)).collect();
-            let reliable = responded.iter().filter(|reply| !reply.machine.is_put_back).count();
-            if responded.len() < others.count() && reliable < set.node_ids.len().div_ceil(2) {
+        for set in voter_sets {
+            let peers = set.node_ids.iter().map(|id| NodeId(*id)).filter(|node| *node != local_node);
+            let responded: Vec<&CheckReply> = peers.clone().filter_map(|node| replies.get(&node)).collect();
+            let intact = responded.iter().filter(|reply| !reply.machine.is_put_back).count();
+            if responded.len() < peers.count() && intact < set.node_ids.len().div_ceil(2) {
                 return None;
             }
             voters.extend(responded);
         }
         let is_ahead = |node: &NodeId, reply: &CheckReply| {
-            voters.is_empty() && (nodes_ahead.contains(node) || has_lost_sequence_number(state, reply.evidence))
+            voters.is_empty() && (nodes_ahead.contains(node) || has_lost_sequence_number(local_state, reply.evidence))
         };
-        let ahead = replies.iter().filter(|(node, reply)| is_ahead(node, reply)).map(|(node, _)| *node).collect();
-        let all = voters.iter().copied().chain([state]);
+        let learners_ahead =
+            replies.iter().filter(|(node, reply)| is_ahead(node, reply)).map(|(node, _)| *node).collect();
+        let all = voters.iter().copied().chain([local_state]);
         let term = all.clone().map(|reply| reply.term).max()?;
-        let last = all.map(|reply| reply.last).max_by_key(|id| rank(*id))?;
-        if sets.is_empty() {
+        let last = all.map(|reply| reply.last).max_by_key(|id| log_order(*id))?;
+        if voter_sets.is_empty() {
             return None;
         }
-        Some(Floor { term, last, ahead })
+        Some(Floor { term, last, learners_ahead })
     }
 
     /// Returns whether the node may send or serve this request.
     pub(crate) fn allows(&self, call: &PeerCall) -> bool {
-        let has_log = |last: Option<LogId>| rank(last.unwrap_or_default()) >= rank(self.last);
+        let has_log = |last: Option<LogId>| log_order(last.unwrap_or_default()) >= log_order(self.last);
         match call {
             // A pre-vote is nonbinding, and a candidate's term increases only afterward.
             PeerCall::PreVote(request) => has_log(request.last),

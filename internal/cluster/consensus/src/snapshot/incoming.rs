@@ -46,7 +46,7 @@ impl SnapshotStore {
     /// Stores a chunk. Blocks, sometimes for a sync.
     pub(crate) fn receive(&self, chunk: &SnapshotChunk) -> Result<Received, ReceiveError> {
         // The same chunk may arrive twice, and the two must not be stored concurrently.
-        let _one_at_a_time = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.receive_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let name = chunk.id.part_name();
         let mut have = self.storage.size(&name)?.unwrap_or(0);
         if have == 0 {
@@ -90,8 +90,12 @@ impl SnapshotStore {
     /// Cleans up after a received snapshot that Raft has installed.
     pub(crate) fn clean_up(&self, snapshot: &StoredSnapshot) -> io::Result<()> {
         self.verified().take();
-        let part = snapshot.name.ends_with(PART_EXTENSION);
-        if part && self.storage.size(&snapshot.name)?.is_some() { self.storage.remove(&snapshot.name) } else { Ok(()) }
+        let is_partial = snapshot.name.ends_with(PART_EXTENSION);
+        if is_partial && self.storage.size(&snapshot.name)?.is_some() {
+            self.storage.remove(&snapshot.name)
+        } else {
+            Ok(())
+        }
     }
 
     fn checksum(&self, name: &str) -> io::Result<u32> {

@@ -10,7 +10,7 @@ use std::io;
 use jaco_state::{SnapshotError, StateMachine};
 
 use super::{
-    EXTENSION, PART_EXTENSION, SnapshotOpenError, SnapshotStore, StoredSnapshot, UNREADABLE_EXTENSION, name_of,
+    EXTENSION, PART_EXTENSION, SnapshotOpenError, SnapshotStore, StoredSnapshot, UNREADABLE_EXTENSION, file_name,
     with_causes,
 };
 
@@ -44,8 +44,8 @@ impl SnapshotStore {
         &self,
         purged: Option<u64>,
     ) -> Result<Option<(StateMachine, StoredSnapshot)>, SnapshotOpenError> {
-        let failed = |source| SnapshotOpenError::Io { path: self.storage.location(""), source };
-        let names = self.list(EXTENSION).map_err(failed)?;
+        let io_error = |source| SnapshotOpenError::Io { path: self.storage.location(""), source };
+        let names = self.list(EXTENSION).map_err(io_error)?;
         let mut unreadable: Vec<(&str, SnapshotOpenError)> = Vec::new();
         let mut found = None;
         for name in names.iter().rev() {
@@ -59,8 +59,8 @@ impl SnapshotStore {
             }
         }
         let end = found.as_ref().map(|(_, snapshot)| snapshot.meta.position().0);
-        let reaches = purged.is_none_or(|purged| end.is_some_and(|end| end >= purged));
-        if !reaches && !unreadable.is_empty() {
+        let covers_purged_entries = purged.is_none_or(|purged| end.is_some_and(|end| end >= purged));
+        if !covers_purged_entries && !unreadable.is_empty() {
             let (_, newest) = unreadable.swap_remove(0);
             return Err(SnapshotOpenError::NoFallback { newest: Box::new(newest), purged: purged.unwrap_or(0) });
         }
@@ -70,22 +70,22 @@ impl SnapshotStore {
                 from = end,
                 "cannot read a Raft snapshot; falling back to an older state and replaying the log"
             );
-            self.set_aside(name).map_err(failed)?;
+            self.mark_unreadable(name).map_err(io_error)?;
         }
-        self.remove_stale_parts(found.as_ref().map(|(_, snapshot)| snapshot)).map_err(failed)?;
+        self.remove_stale_parts(found.as_ref().map(|(_, snapshot)| snapshot)).map_err(io_error)?;
         Ok(found)
     }
 
-    fn set_aside(&self, name: &str) -> io::Result<()> {
+    fn mark_unreadable(&self, name: &str) -> io::Result<()> {
         let stem = name.strip_suffix(EXTENSION).unwrap_or(name);
         self.storage.rename(name, &format!("{stem}{UNREADABLE_EXTENSION}"))
     }
 
     /// Removes partially received snapshots that are no longer useful. The newest one is kept while it is ahead of this
     /// node's own snapshot, so that its transfer can resume.
-    fn remove_stale_parts(&self, own: Option<&StoredSnapshot>) -> io::Result<()> {
-        let own = own.map(|snapshot| name_of(&snapshot.meta)).unwrap_or_default();
+    fn remove_stale_parts(&self, local_snapshot: Option<&StoredSnapshot>) -> io::Result<()> {
+        let local_snapshot = local_snapshot.map(|snapshot| file_name(&snapshot.meta)).unwrap_or_default();
         let newest = self.list(PART_EXTENSION)?.pop().unwrap_or_default();
-        self.remove_all(PART_EXTENSION, |part| part < own.as_str() || part < newest.as_str())
+        self.remove_all(PART_EXTENSION, |part| part < local_snapshot.as_str() || part < newest.as_str())
     }
 }

@@ -57,7 +57,7 @@ fn store(directory: &Path) -> SnapshotStore {
 /// Creates a directory with the fixture as its only snapshot.
 fn with_fixture() -> (tempfile::TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join(name_of(&meta()));
+    let path = directory.path().join(file_name(&meta()));
     fs::copy(fixture(), &path).unwrap();
     (directory, path)
 }
@@ -71,7 +71,7 @@ fn a_snapshot_of_this_format_opens() {
     }
     let (directory, _path) = with_fixture();
     let (found, stored) = store(directory.path()).load(None).unwrap().unwrap();
-    assert_eq!((stored.name, stored.meta), (name_of(&meta()), meta()));
+    assert_eq!((stored.name, stored.meta), (file_name(&meta()), meta()));
     assert_eq!(found.view().list::<Claim>().collect::<Vec<_>>(), [&claim()]);
     assert_eq!((found.view().index(), found.view().term(), found.view().now_ms()), (42, 3, 1_000));
 }
@@ -80,7 +80,7 @@ fn a_snapshot_of_this_format_opens() {
 fn a_format_1_snapshot_is_rejected_with_advice() {
     let old = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/snapshot-v1.bin");
     let directory = tempfile::tempdir().unwrap();
-    fs::copy(old, directory.path().join(name_of(&meta()))).unwrap();
+    fs::copy(old, directory.path().join(file_name(&meta()))).unwrap();
     let message = store(directory.path()).load(None).unwrap_err().to_string();
     assert!(
         message.contains("has format version 1, but this jacod supports only version 2")
@@ -166,6 +166,6 @@ fn a_received_snapshot_is_renamed_only_after_it_was_read_successfully() {
     let Received::Complete(received) = snapshots.receive(&chunk(&intact)).unwrap() else { panic!("it has arrived") };
     assert!(received.name.ends_with(".part"));
     let (machine, installed) = snapshots.install(&received).unwrap();
-    assert_eq!((machine.view().index(), installed.name), (42, name_of(&meta())));
+    assert_eq!((machine.view().index(), installed.name), (42, file_name(&meta())));
     assert_eq!(snapshots.list("part").unwrap(), [""; 0]);
 }

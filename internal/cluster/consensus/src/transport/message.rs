@@ -19,7 +19,7 @@ const RESPONSE_MAGIC: &[u8; 4] = b"JPRS";
 /// The message format version that this code sends, and the only one that it reads. In version 1, an entry ID contained
 /// the leader's node ID.
 pub const PEER_FORMAT: u16 = 2;
-const PREFIX: usize = 4 + 2 + 8;
+const PREFIX_BYTES: usize = 4 + 2 + 8;
 
 /// Why a message from another node could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -181,7 +181,7 @@ pub struct PeerRequest {
     /// The sender's address in a vote request, otherwise empty. It lets nodes find a voter that moved while they were
     /// offline.
     pub address: String,
-    pub(crate) preface: Option<SelfCheckHeader>,
+    pub(crate) header: Option<SelfCheckHeader>,
     pub(crate) call: PeerCall,
 }
 
@@ -191,7 +191,7 @@ impl PeerRequest {
     pub fn propose(incarnation: u64, from: NodeId, to: NodeId, command: &Command) -> PeerRequest {
         let entry = command.encode_entry(Stamp { incarnation, time_ms: 0 });
         let call = PeerCall::Propose(ProposalRequest { entry, hops: 1 });
-        PeerRequest { incarnation, from, to, address: String::new(), preface: None, call }
+        PeerRequest { incarnation, from, to, address: String::new(), header: None, call }
     }
 
     /// Returns the request type, for metrics and tests.
@@ -212,7 +212,7 @@ impl PeerRequest {
     /// Encodes the request for the wire. The result is at most about 1.2 MiB.
     pub fn encode(&self) -> Bytes {
         let (address, call) = (self.address.clone(), Some(self.call.clone()));
-        let body = RequestBody { from: self.from.0, to: self.to.0, address, preface: self.preface.clone(), call };
+        let body = RequestBody { from: self.from.0, to: self.to.0, address, preface: self.header.clone(), call };
         encode(REQUEST_MAGIC, self.incarnation, &body)
     }
 
@@ -222,10 +222,10 @@ impl PeerRequest {
     /// The bytes are not a request, are corrupt, or have another format version.
     pub fn decode(bytes: Bytes) -> Result<PeerRequest, MessageError> {
         let (incarnation, body) = decode::<RequestBody>(REQUEST_MAGIC, bytes)?;
-        let call = body.call.ok_or_else(|| unknown("request"))?;
+        let call = body.call.ok_or_else(|| unsupported_type_error("request"))?;
         let from = NodeId(body.from);
         let to = NodeId(body.to);
-        Ok(PeerRequest { incarnation, from, to, address: body.address, preface: body.preface, call })
+        Ok(PeerRequest { incarnation, from, to, address: body.address, header: body.preface, call })
     }
 }
 
@@ -364,13 +364,13 @@ pub struct PeerResponse {
     pub from: NodeId,
     /// That node's wall clock time, in milliseconds since the Unix epoch. 0 in responses from older versions.
     pub now_ms: u64,
-    pub(crate) answer: PeerReply,
+    pub(crate) reply: PeerReply,
 }
 
 impl PeerResponse {
     /// Encodes the response for the wire.
     pub fn encode(&self) -> Bytes {
-        let body = ResponseBody { from: self.from.0, now_ms: self.now_ms, answer: Some(self.answer.clone()) };
+        let body = ResponseBody { from: self.from.0, now_ms: self.now_ms, answer: Some(self.reply.clone()) };
         encode(RESPONSE_MAGIC, self.incarnation, &body)
     }
 
@@ -380,14 +380,14 @@ impl PeerResponse {
     /// The bytes are not a response, are corrupt, or have another format version.
     pub fn decode(bytes: Bytes) -> Result<PeerResponse, MessageError> {
         let (incarnation, body) = decode::<ResponseBody>(RESPONSE_MAGIC, bytes)?;
-        let answer = body.answer.ok_or_else(|| unknown("response"))?;
-        Ok(PeerResponse { incarnation, from: NodeId(body.from), now_ms: body.now_ms, answer })
+        let reply = body.answer.ok_or_else(|| unsupported_type_error("response"))?;
+        Ok(PeerResponse { incarnation, from: NodeId(body.from), now_ms: body.now_ms, reply })
     }
 
     /// Returns the log index of the proposed transaction. Returns `None` if it was not committed, if its outcome is
     /// unknown, and for responses to other requests.
     pub fn committed(&self) -> Option<u64> {
-        match &self.answer {
+        match &self.reply {
             PeerReply::Propose(ProposalReply { outcome: Some(ProposalOutcome::Committed(committed)) }) => {
                 Some(committed.index)
             }
@@ -405,7 +405,7 @@ impl PeerResponse {
 
     /// Returns the rejection, if the request was rejected.
     pub fn rejection(&self) -> Option<&Rejection> {
-        match &self.answer {
+        match &self.reply {
             PeerReply::Refused(rejection) => Some(rejection),
             PeerReply::Append(_)
             | PeerReply::Vote(_)
@@ -419,12 +419,12 @@ impl PeerResponse {
     }
 }
 
-fn unknown(what: &str) -> MessageError {
+fn unsupported_type_error(what: &str) -> MessageError {
     MessageError::Malformed { reason: format!("this version does not support the {what} type") }
 }
 
 fn encode(magic: &[u8; 4], incarnation: u64, body: &impl Message) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(PREFIX + body.encoded_len());
+    let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + body.encoded_len());
     bytes.put_slice(magic);
     bytes.put_u16_le(PEER_FORMAT);
     bytes.put_u64_le(incarnation);
@@ -434,7 +434,7 @@ fn encode(magic: &[u8; 4], incarnation: u64, body: &impl Message) -> Bytes {
 }
 
 fn decode<M: Message + Default>(magic: &[u8; 4], mut bytes: Bytes) -> Result<(u64, M), MessageError> {
-    if bytes.len() < PREFIX || !bytes.starts_with(magic) {
+    if bytes.len() < PREFIX_BYTES || !bytes.starts_with(magic) {
         return Err(MessageError::NotAMessage);
     }
     bytes.advance(magic.len());

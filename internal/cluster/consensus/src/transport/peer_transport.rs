@@ -19,12 +19,12 @@ impl Transport for PeerTransport {
         &self,
         target: RaftTarget,
         request: PeerRequest,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
         let client = self.0.clone();
         Box::pin(async move {
-            let response = client.call(target.node_id, &target.address, request.encode(), deadline).await;
-            decoded(response.map_err(transport_error)?)
+            let response = client.call(target.node_id, &target.address, request.encode(), timeout).await;
+            decode_response(response.map_err(transport_error)?)
         })
     }
 
@@ -34,7 +34,7 @@ impl Transport for PeerTransport {
         requests: BoxStream<PeerRequest>,
     ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
         let client = self.0.clone();
-        let messages: BoxStream<Bytes> = Box::pin(requests.map(encoded));
+        let messages: BoxStream<Bytes> = Box::pin(requests.map(encode_request));
         Box::pin(async move {
             let responses = client.stream(target.node_id, target.address, messages).await.map_err(transport_error)?;
             let responses: BoxStream<_> = Box::pin(responses.map(decode_result));
@@ -44,15 +44,15 @@ impl Transport for PeerTransport {
 }
 
 #[allow(clippy::needless_pass_by_value)] // `Stream::map` passes items by value.
-fn encoded(request: PeerRequest) -> Bytes {
+fn encode_request(request: PeerRequest) -> Bytes {
     request.encode()
 }
 
 fn decode_result(response: Result<Bytes, NodeCallError>) -> Result<PeerResponse, TransportError> {
-    response.map_err(transport_error).and_then(decoded)
+    response.map_err(transport_error).and_then(decode_response)
 }
 
-fn decoded(bytes: Bytes) -> Result<PeerResponse, TransportError> {
+fn decode_response(bytes: Bytes) -> Result<PeerResponse, TransportError> {
     PeerResponse::decode(bytes)
         .map_err(|error| TransportError::Rejected(rejection(RejectionCode::Malformed, error.to_string())))
 }

@@ -66,7 +66,7 @@ fn requests() -> Vec<PeerRequest> {
         from: NodeId(7),
         to: NodeId(9),
         address: address.clone(),
-        preface: None,
+        header: None,
         call,
     };
     calls.map(request).into()
@@ -100,7 +100,7 @@ fn responses() -> Vec<PeerResponse> {
         PeerReply::ReadIndex(ReadIndexReply { index: 60 }),
         PeerReply::Proposals(several.into_iter().collect()),
     ];
-    replies.map(|reply| PeerResponse { incarnation: INCARNATION, from: NodeId(9), now_ms: 0, answer: reply }).into()
+    replies.map(|reply| PeerResponse { incarnation: INCARNATION, from: NodeId(9), now_ms: 0, reply }).into()
 }
 
 /// Concatenates messages, each prefixed with its length (u32, little-endian).

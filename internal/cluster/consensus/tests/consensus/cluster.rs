@@ -100,8 +100,8 @@ async fn a_commit_of_the_leader_reaches_every_node() {
             .await
             .unwrap();
         let status = leader.status();
-        assert!(status.quorum_acked.is_some_and(|ago| ago < Duration::from_secs(1)), "{status:?}");
-        assert!(!status.changing);
+        assert!(status.since_quorum_ack.is_some_and(|ago| ago < Duration::from_secs(1)), "{status:?}");
+        assert!(!status.is_changing_membership);
         shutdown(&mut cluster).await;
     }
 }

@@ -58,7 +58,7 @@ impl BlobChunk {
     }
 
     /// Parses a chunk's file name. The returned chunk has no content yet.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         let (blob, offset) = name.strip_prefix("blobs/")?.split_once('/')?;
         Some(BlobChunk { blob: BlobId::new(blob).ok()?, offset: offset.parse().ok()?, encrypted: Vec::new() })
     }
@@ -67,7 +67,7 @@ impl BlobChunk {
         let plaintext = Ciphertext::from_bytes(&self.encrypted)
             .and_then(|encrypted| keyring.decrypt(encryption_context(&self.blob), &encrypted));
         let plaintext = plaintext
-            .map_err(|error| RestoreError::UnreadableFile { piece: self.name(), reason: error.to_string() })?;
+            .map_err(|error| RestoreError::UnreadableFile { chunk_name: self.name(), reason: error.to_string() })?;
         disk.write(&self.blob, self.offset, &plaintext, u64::MAX).map(drop)
     }
 }

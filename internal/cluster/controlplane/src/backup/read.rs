@@ -17,7 +17,7 @@ const MAX_TAIL_BYTES: u64 = 64 * 1024;
 
 /// The version of the daemon that reads a backup. Backups from newer versions are rejected.
 #[derive(Debug, Clone, Copy)]
-pub struct Reader<'a> {
+pub struct ReaderVersion<'a> {
     /// Version of this daemon.
     pub version: &'a str,
     /// Highest feature level that this daemon supports.
@@ -121,7 +121,7 @@ fn snapshot_error(error: SnapshotError) -> ReadBackupError {
 ///
 /// # Errors
 /// See [`ReadBackupError`].
-pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBackupError> {
+pub fn read_backup(reader: impl Read, reader_version: ReaderVersion<'_>) -> Result<Backup, ReadBackupError> {
     let mut archive = tar::Archive::new(GzDecoder::new(BufReader::with_capacity(1 << 17, reader)));
     let mut files = archive.entries().map_err(read_error)?;
     let mut next = |name: &'static str| {
@@ -129,10 +129,10 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
             files.next().ok_or_else(|| corrupt(format!("the archive ends before {name}")))?.map_err(read_error)?;
         let found = file.path().map_err(read_error)?.into_owned();
         let is_file = file.header().entry_type() == tar::EntryType::Regular;
-        let right = is_file && found == std::path::Path::new(name);
-        if right { Ok(file) } else { Err(corrupt(format!("found {} instead of {name}", found.display()))) }
+        let is_expected = is_file && found == std::path::Path::new(name);
+        if is_expected { Ok(file) } else { Err(corrupt(format!("found {} instead of {name}", found.display()))) }
     };
-    let meta = read_meta(next(META_NAME)?, by)?;
+    let meta = read_meta(next(META_NAME)?, reader_version)?;
     let file = next(SNAPSHOT_NAME)?;
     if file.size() != meta.snapshot_bytes {
         return Err(corrupt("the snapshot size does not match the metadata"));
@@ -147,14 +147,14 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
     if (header.index, header.term) != (meta.snapshot_index, meta.snapshot_term) {
         return Err(corrupt("the snapshot index does not match the metadata"));
     }
-    check_cluster(&machine, &meta, by)?;
+    check_cluster(&machine, &meta, reader_version)?;
     Ok(Backup { meta, machine, blobs })
 }
 
 fn read_chunk(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobChunk, ReadBackupError> {
     let mut file = file.map_err(read_error)?;
     let unexpected_data = || corrupt("the archive contains unexpected data");
-    let mut chunk = BlobChunk::named(&String::from_utf8_lossy(&file.path_bytes())).ok_or_else(unexpected_data)?;
+    let mut chunk = BlobChunk::from_name(&String::from_utf8_lossy(&file.path_bytes())).ok_or_else(unexpected_data)?;
     if file.size() > 2 * jaco_project_store::CHUNK_BYTES {
         return Err(unexpected_data());
     }
@@ -162,17 +162,21 @@ fn read_chunk(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobChunk, 
     Ok(chunk)
 }
 
-fn check_cluster(machine: &StateMachine, meta: &BackupMeta, by: Reader<'_>) -> Result<(), ReadBackupError> {
+fn check_cluster(
+    machine: &StateMachine,
+    meta: &BackupMeta,
+    reader_version: ReaderVersion<'_>,
+) -> Result<(), ReadBackupError> {
     let view = machine.view();
     let cluster = view.cluster().ok_or_else(|| corrupt("the snapshot contains no cluster"))?;
     if cluster.cluster_id != meta.cluster_id {
         return Err(corrupt("the snapshot's cluster ID does not match the metadata"));
     }
-    if cluster.feature_level > by.feature_level {
+    if cluster.feature_level > reader_version.feature_level {
         return Err(ReadBackupError::Newer {
             what: "feature level",
             found: cluster.feature_level.to_string(),
-            supported: by.feature_level.to_string(),
+            supported: reader_version.feature_level.to_string(),
         });
     }
     Ok(())
@@ -184,7 +188,7 @@ struct Schema {
     schema_version: u32,
 }
 
-fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupError> {
+fn read_meta(file: impl Read, reader_version: ReaderVersion<'_>) -> Result<BackupMeta, ReadBackupError> {
     let mut text = Vec::new();
     file.take(MAX_META_BYTES + 1).read_to_end(&mut text).map_err(read_error)?;
     if text.len() as u64 > MAX_META_BYTES {
@@ -201,11 +205,11 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
         return Err(corrupt("invalid schema version 0"));
     }
     let meta: BackupMeta = serde_json::from_slice(&text).map_err(unreadable)?;
-    let no_version = || corrupt(format!("{META_NAME}: invalid version {:?}", meta.jaco_version));
-    let found = parse_version(&meta.jaco_version).ok_or_else(no_version)?;
-    if parse_version(by.version).is_some_and(|own| found > own) {
+    let invalid_version = || corrupt(format!("{META_NAME}: invalid version {:?}", meta.jaco_version));
+    let found = parse_version(&meta.jaco_version).ok_or_else(invalid_version)?;
+    if parse_version(reader_version.version).is_some_and(|local_version| found > local_version) {
         let found = meta.jaco_version;
-        let supported = by.version.to_owned();
+        let supported = reader_version.version.to_owned();
         return Err(ReadBackupError::Newer { what: "version", found, supported });
     }
     Ok(meta)

@@ -13,7 +13,7 @@ use jaco_types::ClaimKind;
 use super::*;
 use crate::testing::Founded;
 
-const READER: Reader<'static> = Reader { version: "0.0.1", feature_level: 1 };
+const READER: ReaderVersion<'static> = ReaderVersion { version: "0.0.1", feature_level: 1 };
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
@@ -165,11 +165,11 @@ fn a_newer_backup_is_rejected_with_the_reason() {
         assert!(shown.message.contains(what), "{}", shown.message);
     }
     let (bytes, _) = archive(&machine());
-    let error = read_backup(bytes.as_slice(), Reader { feature_level: 0, ..READER }).unwrap_err();
+    let error = read_backup(bytes.as_slice(), ReaderVersion { feature_level: 0, ..READER }).unwrap_err();
     assert!(error.to_string().contains("feature level 1"), "{error}");
     // An additional field is accepted, and so is a backup of an older version.
     let more = with_meta(|meta| meta["note"] = "x".into());
-    read_backup(more.as_slice(), Reader { version: "0.1.0", ..READER }).unwrap();
+    read_backup(more.as_slice(), ReaderVersion { version: "0.1.0", ..READER }).unwrap();
 }
 
 #[test]

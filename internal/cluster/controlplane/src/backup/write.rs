@@ -11,7 +11,7 @@ use jaco_state::{View, write_snapshot};
 use super::{BACKUP_SCHEMA, BackupMeta, META_NAME, SNAPSHOT_NAME};
 
 /// The tar block size.
-const BLOCK: u64 = 512;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 /// Where and when a backup was created, for its metadata.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ pub struct BackupSummary {
     pub sha256: String,
 }
 
-/// Writes a view as a backup. Blocks for a time proportional to the size of the state.
+/// Writes a view of the cluster state as a backup. Blocks for a time proportional to the size of the state.
 ///
 /// # Errors
 /// Errors from the writer, and [`io::ErrorKind::InvalidInput`] for a view without a cluster. Discard any output written
@@ -50,8 +50,8 @@ pub fn write_backup(
     let cluster = view.cluster().ok_or_else(missing)?;
     // A tar header needs the file size before the content. Snapshots are deterministic, so a first pass computes the
     // size and hash.
-    let mut counted = Hashing::new(io::sink());
-    let header = write_snapshot(view, &mut counted)?;
+    let mut first_pass = Hashing::new(io::sink());
+    let header = write_snapshot(view, &mut first_pass)?;
     let meta = BackupMeta {
         schema_version: BACKUP_SCHEMA,
         cluster_id: cluster.cluster_id.clone(),
@@ -60,8 +60,8 @@ pub fn write_backup(
         jaco_version: origin.version.clone(),
         taken_at: humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(origin.now_ms)).to_string(),
         leader_at_snapshot: origin.leader.clone(),
-        snapshot_bytes: counted.bytes,
-        snapshot_sha256: counted.hex(),
+        snapshot_bytes: first_pass.bytes,
+        snapshot_sha256: first_pass.hex(),
     };
     let mut text = serde_json::to_vec_pretty(&meta)?;
     text.push(b'\n');
@@ -74,7 +74,7 @@ pub fn write_backup(
     if written.bytes != meta.snapshot_bytes {
         return Err(io::Error::other("the cluster state serialized to two different sizes"));
     }
-    let padding = (BLOCK - meta.snapshot_bytes % BLOCK) % BLOCK;
+    let padding = (TAR_BLOCK_BYTES - meta.snapshot_bytes % TAR_BLOCK_BYTES) % TAR_BLOCK_BYTES;
     file.write_all(&vec![0; usize::try_from(padding).unwrap_or(0)])?;
     if let Some((disk, keyring)) = blobs {
         super::project_files::encrypt_chunks(view, disk, keyring, |chunk| {

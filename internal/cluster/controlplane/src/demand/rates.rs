@@ -20,7 +20,7 @@ pub(super) struct RequestRates(BTreeMap<String, RouteRate>);
 
 struct RouteRate {
     service: String,
-    counted_at: Instant,
+    sampled_at: Instant,
     requests: u64,
     per_second: f64,
 }
@@ -28,14 +28,14 @@ struct RouteRate {
 impl RequestRates {
     /// Updates the rates from samples of all routes, and drops routes without a sample. A new route has rate 0 until
     /// its second sample.
-    pub(super) fn update(&mut self, counts: impl Iterator<Item = CounterSample>, now: Instant) {
-        let rates = counts.map(|CounterSample { route, service, requests }| {
-            let per_second = self.0.get(&route).map_or(0.0, |before| {
+    pub(super) fn update(&mut self, samples: impl Iterator<Item = CounterSample>, now: Instant) {
+        let rates = samples.map(|CounterSample { route, service, requests }| {
+            let per_second = self.0.get(&route).map_or(0.0, |previous| {
                 // Two samples in quick succession must not turn a few requests into a high rate.
-                let seconds = (now - before.counted_at).as_secs_f64().max(1.0);
-                requests.saturating_sub(before.requests) as f64 / seconds
+                let seconds = (now - previous.sampled_at).as_secs_f64().max(1.0);
+                requests.saturating_sub(previous.requests) as f64 / seconds
             });
-            (route, RouteRate { service, counted_at: now, requests, per_second })
+            (route, RouteRate { service, sampled_at: now, requests, per_second })
         });
         self.0 = rates.collect();
     }

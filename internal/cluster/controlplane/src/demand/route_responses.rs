@@ -1,4 +1,5 @@
-//! Counts each route's responses before and after the latest update of its deployment, for the leader. Performs no I/O.
+//! Counts each route's responses before and after a deployment update, so that the leader can compare error rates.
+//! Performs no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -10,8 +11,8 @@ use jaco_types::{Deployment, DeploymentName, ReplicaDesired, ReplicaObserved, Ro
 /// The period before an update consists of up to five windows of this length.
 const HISTORY_WINDOW: Duration = Duration::from_mins(1);
 const MAX_WINDOWS: usize = 5;
-/// If the error rate was higher in this final window before the update, that rate is used, because failing containers
-/// keep running for a while after a fix is applied.
+/// The final window before an update. If its error rate exceeds that of the whole history, it becomes the baseline,
+/// because failing containers keep running for a while after a fix is applied.
 const RECENT_WINDOW: Duration = Duration::from_secs(10);
 /// How long a route is still reported after the last rollout of its deployment ends.
 const REPORT_PERIOD: Duration = Duration::from_mins(1);
@@ -43,9 +44,9 @@ impl Counts {
 pub(super) struct RouteSample {
     /// Totals since the route was added to the ingress.
     counts: Counts,
-    /// The deployment's attempt number.
+    /// The deployment's attempt number, which every apply and rollback increments.
     attempt: u64,
-    is_rolling: bool,
+    is_rolling_out: bool,
     /// Whether a service has stopped its old container and is not yet serving from the new one. Errors in this gap say
     /// nothing about the new revision.
     is_in_gap: bool,
@@ -54,33 +55,35 @@ pub(super) struct RouteSample {
 impl RouteSample {
     /// Returns a sample with the deployment's state and zero counts, or `None` if the deployment no longer exists.
     pub(super) fn of(view: &View, deployment: &DeploymentName) -> Option<RouteSample> {
-        let open: Vec<&Rollout> =
+        let open_rollouts: Vec<&Rollout> =
             view.of_deployment::<Rollout>(deployment).filter(|rollout| rollout.is_open()).collect();
-        let serves = |replica: &ReplicaDesired| {
+        let is_serving = |replica: &ReplicaDesired| {
             view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.serving(replica).is_some())
         };
-        let is_in_gap = open.iter().any(|rollout| {
+        let is_in_gap = open_rollouts.iter().any(|rollout| {
             rollout.step < rollout.total
-                && !view.replicas_of(deployment).any(|replica| replica.service == rollout.service && serves(replica))
+                && !view
+                    .replicas_of(deployment)
+                    .any(|replica| replica.service == rollout.service && is_serving(replica))
         });
         let attempt = view.get::<Deployment>(deployment.as_str())?.attempt;
-        Some(RouteSample { counts: Counts::default(), attempt, is_rolling: !open.is_empty(), is_in_gap })
+        Some(RouteSample { counts: Counts::default(), attempt, is_rolling_out: !open_rollouts.is_empty(), is_in_gap })
     }
 
     /// Returns the sample for a route of the same deployment.
-    pub(super) fn with(self, counts: Counts) -> RouteSample {
+    pub(super) fn with_counts(self, counts: Counts) -> RouteSample {
         RouteSample { counts, ..self }
     }
 }
 
 /// The tracked state of one route.
-struct Tracked {
+struct RouteHistory {
     last: RouteSample,
     /// Counts at the start of each window, oldest first.
     checkpoints: VecDeque<Checkpoint>,
     /// The counts sampled within [`RECENT_WINDOW`].
     recent_checkpoints: VecDeque<Checkpoint>,
-    change: Option<Change>,
+    change: Option<DeploymentUpdate>,
 }
 
 struct Checkpoint {
@@ -88,17 +91,17 @@ struct Checkpoint {
     counts: Counts,
 }
 
-struct Change {
+struct DeploymentUpdate {
     /// The responses in the period before the update.
     before: Counts,
     /// The counts when the update started, or when its last gap ended.
     start: Counts,
     /// When reporting stops.
-    until: Instant,
+    report_until: Instant,
 }
 
 #[derive(Default)]
-pub(super) struct ResponseCounter(BTreeMap<String, Tracked>);
+pub(super) struct ResponseCounter(BTreeMap<String, RouteHistory>);
 
 impl ResponseCounter {
     /// Records samples of all routes, and returns reports for those that were recently updated.
@@ -107,33 +110,33 @@ impl ResponseCounter {
         samples: impl Iterator<Item = (String, RouteSample)>,
         now: Instant,
     ) -> BTreeMap<String, v1::RouteAnswers> {
-        let mut known = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         let mut reports = BTreeMap::new();
         for (name, last) in samples {
-            let mut tracked = known.remove(&name).unwrap_or(Tracked {
+            let mut history = previous.remove(&name).unwrap_or(RouteHistory {
                 last,
                 checkpoints: VecDeque::new(),
                 recent_checkpoints: VecDeque::new(),
                 change: None,
             });
-            reports.extend(tracked.update(last, now).map(|report| (name.clone(), report)));
-            self.0.insert(name, tracked);
+            reports.extend(history.update(last, now).map(|report| (name.clone(), report)));
+            self.0.insert(name, history);
         }
         reports
     }
 }
 
-impl Tracked {
+impl RouteHistory {
     fn update(&mut self, sample: RouteSample, now: Instant) -> Option<v1::RouteAnswers> {
         let last = std::mem::replace(&mut self.last, sample);
         if sample.attempt != last.attempt {
             let counts_since = |checkpoints: &VecDeque<Checkpoint>| {
                 checkpoints.front().map_or(Counts::default(), |oldest| last.counts.since(oldest.counts))
             };
-            let usual = counts_since(&self.checkpoints);
+            let long_term = counts_since(&self.checkpoints);
             let recent = counts_since(&self.recent_checkpoints);
-            let before = if recent.is_worse_than(usual) { recent } else { usual };
-            self.change = Some(Change { before, start: last.counts, until: now + REPORT_PERIOD });
+            let before = if recent.is_worse_than(long_term) { recent } else { long_term };
+            self.change = Some(DeploymentUpdate { before, start: last.counts, report_until: now + REPORT_PERIOD });
         }
         if self.checkpoints.back().is_none_or(|checkpoint| now.duration_since(checkpoint.at) >= HISTORY_WINDOW) {
             self.checkpoints.push_back(Checkpoint { at: now, counts: sample.counts });
@@ -142,13 +145,13 @@ impl Tracked {
         self.recent_checkpoints.retain(|checkpoint| now.duration_since(checkpoint.at) < RECENT_WINDOW);
         self.recent_checkpoints.push_back(Checkpoint { at: now, counts: sample.counts });
         let change = self.change.as_mut()?;
-        if sample.is_rolling {
-            change.until = now + REPORT_PERIOD;
+        if sample.is_rolling_out {
+            change.report_until = now + REPORT_PERIOD;
         }
         if sample.is_in_gap || last.is_in_gap {
             change.start = sample.counts;
         }
-        if now >= change.until {
+        if now >= change.report_until {
             return None;
         }
         let Counts { responses, errors } = sample.counts.since(change.start);
@@ -164,7 +167,7 @@ mod tests {
         cluster_store, deployed, deployment_name, deployment_spec, ready_node, replica_desired, replica_observed,
         service,
     };
-    use jaco_types::{Outgoing, ReplicaState, RolloutState};
+    use jaco_types::{OutgoingContainer, ReplicaState, RolloutState};
 
     use super::*;
 
@@ -190,7 +193,7 @@ mod tests {
                 more_errors: None,
                 aborted_by: None,
             };
-            let old = || Outgoing { generation: 0, container_id: "old".to_owned(), endpoints: Vec::new() };
+            let old = || OutgoingContainer { generation: 0, container_id: "old".to_owned(), endpoints: Vec::new() };
             let observed = ReplicaObserved {
                 outgoing: has_old_container.then(old),
                 ..replica_observed(&desired, ReplicaState::Pulling)
@@ -201,7 +204,7 @@ mod tests {
             });
             written.unwrap();
             let sample = RouteSample::of(&cluster.store.view(), &desired.deployment).unwrap();
-            (sample.is_rolling, sample.is_in_gap)
+            (sample.is_rolling_out, sample.is_in_gap)
         };
         assert_eq!(read(RolloutState::InProgress, 0, false), (true, true));
         assert_eq!(read(RolloutState::InProgress, 0, true), (true, false), "the old container serves");
@@ -218,7 +221,7 @@ mod tests {
             let sample = RouteSample {
                 counts: Counts { responses: second * 10, errors },
                 attempt,
-                is_rolling: second < 1100,
+                is_rolling_out: second < 1100,
                 is_in_gap,
             };
             let reports = counter.update([("a".to_owned(), sample)].into_iter(), begun + Duration::from_secs(second));

@@ -23,7 +23,7 @@ fn command(image: &str, id: Option<RequestId>) -> ApplyCommand {
         spec: deployment_spec("shop", [("web", service(image, 2))]),
         jaco_yaml: "deployment: shop\n".into(),
         compose_yaml: format!("services: {{web: {{image: {image}}}}}\n"),
-        by: Requester::local(),
+        requester: Requester::local(),
         request_id: id,
         nodes_without_data: Default::default(),
     }
@@ -130,7 +130,7 @@ async fn a_rollback_is_authorized_against_the_plan_that_is_committed() {
                 spec: Arc::new(deployment_spec("shop", [("web", web)])),
                 jaco_yaml: String::new(),
                 compose_yaml: String::new(),
-                by: Requester::local(),
+                requester: Requester::local(),
                 now_ms: 1,
                 kind: RevisionKind::Apply,
                 nodes_without_data: Default::default(),

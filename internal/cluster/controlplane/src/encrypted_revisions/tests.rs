@@ -169,7 +169,7 @@ async fn an_applied_revision_is_encrypted_and_restored_by_a_rollback() {
         spec: spec_with_secrets("web:2"),
         jaco_yaml: "deployment: shop\n".into(),
         compose_yaml: PLANTED.into(),
-        by: Requester::unscoped("alice", Permissions::ALL),
+        requester: Requester::unscoped("alice", Permissions::ALL),
         request_id: None,
         nodes_without_data: Default::default(),
     };

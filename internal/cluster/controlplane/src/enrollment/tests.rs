@@ -44,10 +44,10 @@ impl Fixture {
         let join = JoinRequest {
             host_routes: Vec::new(),
             token_hash,
-            request,
+            csr: request,
             node,
             feature_level,
-            seal_key: encryption_key.public(),
+            encryption_key: encryption_key.public(),
         };
         self.enrollment.join(join).await.map_err(|error| error.code)
     }

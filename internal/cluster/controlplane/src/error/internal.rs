@@ -103,9 +103,9 @@ pub(crate) enum Step {
     #[error("cannot write the state of the new cluster incarnation")]
     WriteIncarnation,
     #[error("cannot move the restored state into place")]
-    PlaceRestored,
+    InstallRestoredState,
     #[error("cannot move the recovered state into place")]
-    PlaceRecovered,
+    InstallRecoveredState,
     /// Writing a backup into the temporary data directory of a dry run.
     #[error("cannot write the restored state")]
     WriteDryRun,

@@ -35,18 +35,18 @@ pub(crate) enum ClusterError {
 
 impl From<ClusterError> for UserError {
     fn from(error: ClusterError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            ClusterError::Uninitialized => coded(ErrorCode::ClusterUninitialized),
-            ClusterError::AlreadyInCluster => coded(ErrorCode::ClusterAlreadyInitialized),
-            ClusterError::InvalidField { field, .. } => coded(ErrorCode::ValidationFailed).with("field", field),
+            ClusterError::Uninitialized => with_code(ErrorCode::ClusterUninitialized),
+            ClusterError::AlreadyInCluster => with_code(ErrorCode::ClusterAlreadyInitialized),
+            ClusterError::InvalidField { field, .. } => with_code(ErrorCode::ValidationFailed).with("field", field),
             ClusterError::JoinerTooOld { .. } | ClusterError::CaRotationUnsupported => {
-                coded(ErrorCode::VersionIncompatible)
+                with_code(ErrorCode::VersionIncompatible)
             }
-            ClusterError::TokenNotStored => coded(ErrorCode::Internal),
-            ClusterError::UnknownNode(_) => coded(ErrorCode::NodeUnknown),
-            ClusterError::RenewalWithOtherKey(_) => coded(ErrorCode::CsrInvalid),
-            ClusterError::RotationUnfinished { .. } => coded(ErrorCode::OutcomeUnknown),
+            ClusterError::TokenNotStored => with_code(ErrorCode::Internal),
+            ClusterError::UnknownNode(_) => with_code(ErrorCode::NodeUnknown),
+            ClusterError::RenewalWithOtherKey(_) => with_code(ErrorCode::CsrInvalid),
+            ClusterError::RotationUnfinished { .. } => with_code(ErrorCode::OutcomeUnknown),
         }
     }
 }
@@ -55,7 +55,7 @@ impl From<ClusterError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeploymentError {
     #[error("invalid deployment name: {problem}")]
-    InvalidDeploymentName { given: String, problem: InvalidName },
+    InvalidDeploymentName { input: String, problem: InvalidName },
     #[error("a node runs a version that does not support this change; upgrade all nodes first")]
     CannotChangeServices,
     #[error("revision {revision} of {name} is missing from the cluster state")]
@@ -69,8 +69,8 @@ impl From<DeploymentError> for UserError {
     fn from(error: DeploymentError) -> Self {
         let message = error.to_string();
         match error {
-            DeploymentError::InvalidDeploymentName { given, .. } => {
-                UserError::new(ErrorCode::DeploymentNotFound, message).with("deployment", given)
+            DeploymentError::InvalidDeploymentName { input, .. } => {
+                UserError::new(ErrorCode::DeploymentNotFound, message).with("deployment", input)
             }
             DeploymentError::CannotChangeServices => UserError::new(ErrorCode::VersionIncompatible, message),
             DeploymentError::MissingRevision { .. } => UserError::internal(message, "missing revision record"),
@@ -83,10 +83,10 @@ impl From<DeploymentError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
     #[error(
-        "deployment {user} uses secret {secret}; apply the deployment without the secret first, or delete the \
+        "deployment {deployment} uses secret {secret}; apply the deployment without the secret first, or delete the \
          deployment"
     )]
-    InUse { secret: SecretName, user: DeploymentName },
+    InUse { secret: SecretName, deployment: DeploymentName },
     #[error(
         "secrets and configs are limited to {MAX_SECRET_BYTES} bytes, got {bytes}; mount large files under \
          `volumes` with `:ro`"
@@ -100,12 +100,12 @@ pub(crate) enum SecretError {
 
 impl From<SecretError> for UserError {
     fn from(error: SecretError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            SecretError::InUse { user, .. } => coded(ErrorCode::Conflict).with("deployment", user),
-            SecretError::TooLarge { .. } => coded(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
-            SecretError::NotSent { .. } => coded(ErrorCode::ProjectFileInvalid),
-            SecretError::CredentialLimit { .. } => coded(ErrorCode::RequestTooLarge),
+            SecretError::InUse { deployment, .. } => with_code(ErrorCode::Conflict).with("deployment", deployment),
+            SecretError::TooLarge { .. } => with_code(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
+            SecretError::NotSent { .. } => with_code(ErrorCode::ProjectFileInvalid),
+            SecretError::CredentialLimit { .. } => with_code(ErrorCode::RequestTooLarge),
         }
     }
 }
@@ -129,11 +129,11 @@ pub(crate) enum UpgradeError {
 
 impl From<UpgradeError> for UserError {
     fn from(error: UpgradeError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            UpgradeError::NotSupported => coded(ErrorCode::VersionIncompatible),
-            UpgradeError::LockHeld { hostname } => coded(ErrorCode::Conflict).with("hostname", hostname),
-            UpgradeError::LockLost => coded(ErrorCode::Conflict),
+            UpgradeError::NotSupported => with_code(ErrorCode::VersionIncompatible),
+            UpgradeError::LockHeld { hostname } => with_code(ErrorCode::Conflict).with("hostname", hostname),
+            UpgradeError::LockLost => with_code(ErrorCode::Conflict),
         }
     }
 }
@@ -147,9 +147,9 @@ pub(crate) enum RestoreError {
         path.display()
     )]
     DaemonRunning { holder: String, path: PathBuf },
-    /// `what` is the message of the lock error.
-    #[error("{what}")]
-    CannotLock { what: String, reason: String },
+    /// `message` is the text of the lock error.
+    #[error("{message}")]
+    CannotLock { message: String, reason: String },
     #[error(
         "{} already contains cluster state; restore into an empty data directory, or move this one aside if it is \
          not needed",
@@ -163,27 +163,27 @@ pub(crate) enum RestoreError {
          changed on disk"
     )]
     WrongRecoveryKey { name: String, cluster_id: String },
-    #[error("{piece}: {reason}")]
-    UnreadableFile { piece: String, reason: String },
+    #[error("{chunk_name}: {reason}")]
+    UnreadableFile { chunk_name: String, reason: String },
     #[error("according to its own cluster state, this node is not a cluster member")]
     NodeRemoved,
 }
 
 impl From<RestoreError> for UserError {
     fn from(error: RestoreError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            RestoreError::DaemonRunning { .. } => coded(ErrorCode::Conflict),
-            RestoreError::CannotLock { reason, .. } => coded(ErrorCode::Internal).with("reason", reason),
+            RestoreError::DaemonRunning { .. } => with_code(ErrorCode::Conflict),
+            RestoreError::CannotLock { reason, .. } => with_code(ErrorCode::Internal).with("reason", reason),
             RestoreError::NotEmpty { data_dir } => {
-                coded(ErrorCode::RestoreNotEmpty).with("data_dir", data_dir.display())
+                with_code(ErrorCode::RestoreNotEmpty).with("data_dir", data_dir.display())
             }
-            RestoreError::NoCluster => coded(ErrorCode::ClusterUninitialized),
+            RestoreError::NoCluster => with_code(ErrorCode::ClusterUninitialized),
             RestoreError::WrongRecoveryKey { cluster_id, .. } => {
-                coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file").with("cluster_id", cluster_id)
+                with_code(ErrorCode::ValidationFailed).with("field", "recovery-key-file").with("cluster_id", cluster_id)
             }
-            RestoreError::UnreadableFile { .. } => coded(ErrorCode::BackupIncompatible),
-            RestoreError::NodeRemoved => coded(ErrorCode::NodeRemoved),
+            RestoreError::UnreadableFile { .. } => with_code(ErrorCode::BackupIncompatible),
+            RestoreError::NodeRemoved => with_code(ErrorCode::NodeRemoved),
         }
     }
 }

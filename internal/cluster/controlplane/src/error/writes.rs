@@ -18,9 +18,9 @@ pub(crate) enum WriteRejection {
     #[error("{identity:?} is scoped to {limit} and is not allowed to write {record}")]
     OutOfScope { identity: String, limit: DeploymentLimit, record: String },
     #[error("{identity:?} is not allowed to write {record}, which this node cannot decode")]
-    Unreadable { identity: String, record: String },
+    Undecodable { identity: String, record: String },
     #[error("{identity:?} is not allowed to write {record}: only the leader schedules replicas")]
-    PlacesReplica { identity: String, record: String },
+    SchedulesReplica { identity: String, record: String },
     #[error("{0:?} can modify only its own sandboxes")]
     ForeignSandbox(String),
     #[error("{0:?} cannot issue a token with more permissions than it has")]

@@ -8,24 +8,29 @@ use jaco_types::{
 
 use super::Change;
 
-/// Returns whether a node may make this change on its own behalf. That covers its status, its observations of replicas
-/// that are or were assigned to it, its addresses, its sequence numbers, the state of its volumes, the image digest
-/// from a first pull, the termination of its sandboxes, and the release of its own exclusive slots.
-pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
-    let own_key = || change.key == from.to_string();
+/// Returns whether a node may make this change on its own behalf. A node may write:
+///
+/// - its status, addresses, sequence numbers and volume states
+/// - its observations of replicas that are or were assigned to it
+/// - the image digest from a first pull
+/// - the termination of its sandboxes
+/// - the release of its exclusive slots (its permissions to run exclusive replicas)
+pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
+    let own_key = || change.key == sender.to_string();
     let Some(kind) = change.kind else { return false };
     match kind {
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::HostPaths => own_key() && change.record.is_some(),
-        Kind::NodeMark => own_key() && is_allowed_mark(view, from, change),
-        Kind::ReplicaObserved => is_own_observation(view, from, change),
-        Kind::Subnet => is_own_subnet(view, from, change, all),
-        Kind::AddressBlock => is_own_block(view, from, change),
-        Kind::MeshPeer => is_own_mesh_peer(view, from, change),
-        Kind::Claim => is_own_range(view, from, change, all),
-        Kind::VolumeCopy => is_own_copy(view, from, change),
-        Kind::Preview => is_own_preview_update(view, from, change),
-        Kind::Sandbox => stops_own_sandbox(view, from, change),
-        // The view's time does not advance in an idle cluster, so the node's clock determines the age.
+        Kind::NodeMark => own_key() && is_allowed_mark(view, sender, change),
+        Kind::ReplicaObserved => is_own_observation(view, sender, change),
+        Kind::Subnet => is_own_subnet(view, sender, change, all_changes),
+        Kind::AddressBlock => is_own_block(view, sender, change),
+        Kind::MeshPeer => is_own_mesh_peer(view, sender, change),
+        Kind::Claim => is_own_subnet_claim(view, sender, change, all_changes),
+        Kind::VolumeCopy => is_own_volume_copy(view, sender, change),
+        Kind::Preview => is_own_preview_update(view, sender, change),
+        Kind::Sandbox => stops_own_sandbox(view, sender, change),
+        // The leader does not check the image's age: the view's time stands still in an idle cluster, so the node uses
+        // its own clock.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
         }
@@ -33,7 +38,7 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
             Some(pin) => change.is_new && view.needs_late_pin(pin),
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
         },
-        Kind::ExclusiveSlot => releases_own_slot(view, from, change),
+        Kind::ExclusiveSlot => releases_own_slot(view, sender, change),
         Kind::ClusterMeta
         | Kind::Node
         | Kind::Deployment
@@ -73,94 +78,95 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
 
 /// Only an operator can accept data that was restored from a snapshot, and a node cannot change its own `is_ahead`
 /// flag.
-fn is_allowed_mark(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_allowed_mark(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(put) = change.put::<NodeMark>() else { return false };
-    let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
+    let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::initial(sender));
     let accepts_data = before.data_waits && !put.data_waits;
     put.is_ahead == before.is_ahead && !accepts_data
 }
 
-fn is_own_observation(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_own_observation(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let observed_on = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
     let Some(put) = change.put::<ReplicaObserved>() else {
-        return change.is_delete && observed_on.is_none_or(|node| node == from);
+        return change.is_delete && observed_on.is_none_or(|node| node == sender);
     };
     let desired_on = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);
-    put.node == from && (observed_on == Some(from) || desired_on == Some(from))
+    put.node == sender && (observed_on == Some(sender) || desired_on == Some(sender))
 }
 
-/// A node may only add itself to the nodes that started empty or, after the preview ends, to those that deleted the
-/// data.
-fn is_own_preview_update(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+/// A node may only add itself to a preview's `began_empty_on` set or, after the preview has ended, to its `cleared_by`
+/// set.
+fn is_own_preview_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Preview>(change.key) else { return false };
-    let mut noted = before.clone();
+    let mut expected = before.clone();
     if before.has_ended {
-        noted.cleared_by.insert(from);
+        expected.cleared_by.insert(sender);
     } else {
-        noted.began_empty_on.insert(from);
+        expected.began_empty_on.insert(sender);
     }
-    change.put::<Preview>() == Some(&noted)
+    change.put::<Preview>() == Some(&expected)
 }
 
-fn stops_own_sandbox(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn stops_own_sandbox(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Sandbox>(change.key) else { return false };
     let Some(put) = change.put::<Sandbox>() else { return false };
     let changes_nothing_else = *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() };
-    before.node == from && put.stopped.is_some() && changes_nothing_else
+    before.node == sender && put.stopped.is_some() && changes_nothing_else
 }
 
-fn releases_own_slot(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(held) = view.get::<ExclusiveSlot>(change.key) else { return false };
-    let released = ExclusiveSlot { released: true, ..held.clone() };
-    held.owner == from && change.put::<ExclusiveSlot>() == Some(&released)
+fn releases_own_slot(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
+    let Some(slot) = view.get::<ExclusiveSlot>(change.key) else { return false };
+    let released = ExclusiveSlot { released: true, ..slot.clone() };
+    slot.owner == sender && change.put::<ExclusiveSlot>() == Some(&released)
 }
 
-fn is_own_subnet(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
+fn is_own_subnet(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     match change.put::<Subnet>() {
-        Some(subnet) => subnet.node == from && is_in_own_range(view, subnet, all),
-        None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == from),
+        Some(subnet) => subnet.node == sender && is_in_own_range(view, subnet, all_changes),
+        None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == sender),
     }
 }
 
-fn is_own_block(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_own_block(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let is_block = |cidr| {
-        AddressBlock::around(cidr) == cidr && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
+        AddressBlock::containing(cidr) == cidr
+            && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
     };
     let is_valid = match change.put::<AddressBlock>() {
-        Some(block) => block.node == from && is_block(block.cidr),
+        Some(block) => block.node == sender && is_block(block.cidr),
         None => change.is_delete,
     };
     let owner = view.get::<AddressBlock>(change.key).map(|block| block.node);
-    is_valid && may_take(view, from, change, owner)
+    is_valid && may_write_address(view, sender, change, owner)
 }
 
-fn is_own_mesh_peer(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_own_mesh_peer(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(peer) = change.put::<MeshPeer>() else { return false };
-    let owner = view.get::<MeshPeer>(change.key).map(|known| known.node);
-    peer.node == from && is_valid_peer(view, peer) && may_take(view, from, change, owner)
+    let owner = view.get::<MeshPeer>(change.key).map(|stored| stored.node);
+    peer.node == sender && is_valid_peer(view, peer) && may_write_address(view, sender, change, owner)
 }
 
-/// Returns whether a node may write an address record with this current owner. A command that expects the record to be
-/// absent passes here, and fails on apply if it exists.
-fn may_take(view: &View, from: NodeId, change: &Change<'_>, owner: Option<NodeId>) -> bool {
-    change.is_new || owner.is_some_and(|owner| owner == from || view.get::<Node>(&owner.to_string()).is_none())
+/// Returns whether a node may write an address record that currently belongs to `owner`. A create-only command is
+/// always authorized, because it fails when applied if the record exists.
+fn may_write_address(view: &View, sender: NodeId, change: &Change<'_>, owner: Option<NodeId>) -> bool {
+    change.is_new || owner.is_some_and(|owner| owner == sender || view.get::<Node>(&owner.to_string()).is_none())
 }
 
 /// A node must have exactly one mesh address, and a unique key.
 fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
-    let mut others = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
+    let mut other_peers = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
     view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
         && peer.public_key.len() == MeshPeer::KEY_LENGTH
         && peer.host_routes.len() <= MeshPeer::MAX_HOST_ROUTES
-        && others.all(|other| other.node != peer.node && other.public_key != peer.public_key)
+        && other_peers.all(|other| other.node != peer.node && other.public_key != peer.public_key)
 }
 
-/// Every node routes a subnet to its owner, so the subnet must be in a block that the command writes, or be fixed by a
-/// revision of its deployment.
-fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
+/// Returns whether a subnet is in an address block that the command writes, or is a static subnet in a revision of its
+/// deployment. This check is needed because every node routes the subnet to its owner.
+fn is_in_own_range(view: &View, subnet: &Subnet, all_changes: &[Change<'_>]) -> bool {
     let Some(cluster) = view.cluster() else { return false };
     if cluster.ipam_pool.contains(&subnet.cidr) {
-        let mut blocks = all.iter().filter_map(|change| change.put::<AddressBlock>());
+        let mut blocks = all_changes.iter().filter_map(|change| change.put::<AddressBlock>());
         return !cluster.has_mesh() || blocks.any(|block| block.cidr.contains(&subnet.cidr));
     }
     let prefix = format!("{}/", subnet.scope.owner());
@@ -172,15 +178,15 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
 
 /// A node may never mark a copy as valid again, or set the owner of a named volume. Only the node knows the owners of
 /// its anonymous volumes and writable file mounts.
-fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+fn is_own_volume_copy(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
         let is_obsolete = |copy: &VolumeCopy| {
-            copy.is_superseded() || (copy.owner().is_some() && !copy.is_written) || view.is_left_by_preview(copy)
+            copy.is_superseded() || (copy.owner().is_some() && !copy.is_written) || view.is_data_of_ended_preview(copy)
         };
-        return change.is_delete && before.is_some_and(|before| before.node == from && is_obsolete(before));
+        return change.is_delete && before.is_some_and(|before| before.node == sender && is_obsolete(before));
     };
-    if put.node != from {
+    if put.node != sender {
         return false;
     }
     if put.owner().is_some() {
@@ -195,25 +201,25 @@ fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     }
 }
 
-/// Returns whether a claim is for the range of a subnet that the node allocates or releases in the same command, and
-/// that no other node holds. Two nodes may race for the same free range. The later command passes here and fails on
-/// apply, so that the node sees a conflict.
-fn is_own_range(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
-    let claimed = |subnet: &Subnet| Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()) == change.key;
-    if !change.is_new && view.list::<Subnet>().any(|subnet| subnet.node != from && claimed(subnet)) {
+/// Returns whether a claim covers a subnet that the node allocates or releases in the same command, and that no other
+/// node owns. If two nodes race for the same free range, the later command is authorized but fails when applied, so its
+/// sender sees a conflict.
+fn is_own_subnet_claim(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
+    let matches_claim = |subnet: &Subnet| Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()) == change.key;
+    if !change.is_new && view.list::<Subnet>().any(|subnet| subnet.node != sender && matches_claim(subnet)) {
         return false;
     }
-    let taken = all.iter().filter_map(|change| change.put::<Subnet>()).any(claimed);
-    let freed = all.iter().filter(|change| change.deletes(Kind::Subnet));
-    let freed = freed.filter_map(|change| view.get::<Subnet>(change.key)).any(claimed);
-    if change.is_delete { freed } else { taken && change.put::<Claim>().is_some() }
+    let is_allocated = all_changes.iter().filter_map(|change| change.put::<Subnet>()).any(matches_claim);
+    let freed = all_changes.iter().filter(|change| change.deletes(Kind::Subnet));
+    let freed = freed.filter_map(|change| view.get::<Subnet>(change.key)).any(matches_claim);
+    if change.is_delete { freed } else { is_allocated && change.put::<Claim>().is_some() }
 }
 
-/// Below feature level 2, a node renews its certificate with a new key and writes that key to its record. This must
-/// keep working during a long upgrade.
-pub(super) fn is_new_key_of_old_node(view: &View, changes: &[Change<'_>]) -> bool {
+/// Returns whether the changes only replace a node's public keys. Below feature level 2, a node renews its certificate
+/// with a new key and writes that key to its record. Such renewals must keep working during a long upgrade.
+pub(super) fn is_legacy_key_renewal(view: &View, changes: &[Change<'_>]) -> bool {
     let [change] = changes else { return false };
     let is_old = view.cluster().is_some_and(|cluster| cluster.feature_level < 2);
-    let Some((node, known)) = change.put::<Node>().zip(view.get::<Node>(change.key)) else { return false };
-    is_old && *known == Node { public_keys: known.public_keys.clone(), ..node.clone() }
+    let Some((node, stored)) = change.put::<Node>().zip(view.get::<Node>(change.key)) else { return false };
+    is_old && *stored == Node { public_keys: stored.public_keys.clone(), ..node.clone() }
 }

@@ -452,13 +452,13 @@ fn a_node_names_the_owners_of_its_anonymous_volumes_but_of_no_named_one() {
 #[test]
 fn a_node_writes_only_its_own_marker_and_cannot_accept_its_own_data() {
     let scene = scene();
-    let waiting = |node| NodeMark { data_waits: true, ..NodeMark::unmarked(node) };
+    let waiting = |node| NodeMark { data_waits: true, ..NodeMark::initial(node) };
     let allows = |actor, record: NodeMark| authorized(&scene, actor, |t| done(t.put(record))).is_ok();
-    assert!(allows("runtime", NodeMark::unmarked(FROM)) && allows("runtime", waiting(FROM)));
+    assert!(allows("runtime", NodeMark::initial(FROM)) && allows("runtime", waiting(FROM)));
     assert!(!allows("runtime", waiting(OTHER)));
     scene.store.write(|t| done(t.put(waiting(FROM)))).unwrap();
-    assert!(allows("runtime", waiting(FROM)) && allows("ops", NodeMark::unmarked(FROM)));
-    assert!(!allows("runtime", NodeMark::unmarked(FROM)) && !allows("dev", NodeMark::unmarked(FROM)));
+    assert!(allows("runtime", waiting(FROM)) && allows("ops", NodeMark::initial(FROM)));
+    assert!(!allows("runtime", NodeMark::initial(FROM)) && !allows("dev", NodeMark::initial(FROM)));
 }
 
 #[test]

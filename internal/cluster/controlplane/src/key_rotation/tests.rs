@@ -8,7 +8,7 @@ use super::*;
 use crate::testing::{Founded, NOW_MS};
 
 fn epochs(view: &View) -> Vec<u64> {
-    view.list::<Record>().map(|record| record.epoch).collect()
+    view.list::<DataKeyRecord>().map(|record| record.epoch).collect()
 }
 
 fn run(founded: &mut Founded) -> Vec<Transaction> {
@@ -51,7 +51,7 @@ fn a_removed_node_cannot_decrypt_values_encrypted_after_its_removal() {
 
     let view = founded.view();
     assert_eq!(epochs(&view), [2]);
-    let record = view.list::<Record>().next().unwrap();
+    let record = view.list::<DataKeyRecord>().next().unwrap();
     let holders: Vec<&String> = record.copies.keys().collect();
     assert_eq!(holders, [&founded.node.id.to_string(), &jaco_types::NodeId(3).to_string()]);
     let after = view.list::<Authority>().next().unwrap();
@@ -72,7 +72,7 @@ fn the_old_key_stays_while_a_value_is_encrypted_with_it() {
     let step = rotate(&founded.view(), &founded.encryption(), "alice").unwrap();
     founded.commit(step);
     assert_eq!(epochs(&founded.view()), [1, 2]);
-    assert_eq!(drop_unused(&founded.view(), 2), None);
+    assert_eq!(delete_unused_keys(&founded.view(), 2), None);
     founded.encryption().authority(&founded.view()).unwrap();
     run(&mut founded);
     assert_eq!(epochs(&founded.view()), [2]);
@@ -88,8 +88,8 @@ fn a_join_and_a_new_key_exclude_each_other() {
         let copies = founded.encryption().copies_for(&view, jaco_types::NodeId(2), &encryption_key.public()).unwrap();
         let mut join = Transaction::new("system");
         for record in copies {
-            let key = Record::key_of(record.epoch);
-            join.check_unchanged::<Record>(key.clone(), view.version::<Record>(&key)).put(record);
+            let key = DataKeyRecord::key_of(record.epoch);
+            join.check_unchanged::<DataKeyRecord>(key.clone(), view.version::<DataKeyRecord>(&key)).put(record);
         }
         let (winner, loser) = if join_first { (join, rotation) } else { (rotation, join) };
         founded.commit(winner);

@@ -1,4 +1,4 @@
-//! Limits confirmation queries about unknown nodes, and caches the results.
+//! Limits the queries that confirm an unknown node's cluster membership, and caches the results.
 //!
 //! An attacker who can sign certificates can connect as any number of fake nodes. These must neither exhaust memory nor
 //! delay the query about a real node, which may be the new leader. Concurrent queries are therefore limited per source
@@ -38,7 +38,7 @@ pub(super) struct Queries {
 #[derive(Debug, Clone, Copy)]
 struct CachedResult {
     confirmed: bool,
-    until: Instant,
+    expires_at: Instant,
 }
 
 impl Queries {
@@ -58,8 +58,8 @@ impl Queries {
             if !confirmed {
                 tracing::warn!(node = %node.0, %address, "rejected an unknown node: no known node confirms that it is a cluster member");
             }
-            let validity = if confirmed { CONFIRMED_TTL } else { NOT_CONFIRMED_TTL };
-            results.insert(node, CachedResult { confirmed, until: Instant::now() + validity });
+            let ttl = if confirmed { CONFIRMED_TTL } else { NOT_CONFIRMED_TTL };
+            results.insert(node, CachedResult { confirmed, expires_at: Instant::now() + ttl });
         }
         confirmed
     }
@@ -68,7 +68,7 @@ impl Queries {
     fn results(&self) -> MutexGuard<'_, BTreeMap<NodeKey, CachedResult>> {
         let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        results.retain(|_, result| result.until > now);
+        results.retain(|_, result| result.expires_at > now);
         results
     }
 
@@ -79,8 +79,8 @@ impl Queries {
     /// Counts a query as in flight until the returned guard is dropped. Returns `None` if a limit is reached.
     fn begin(&self, address: IpAddr) -> Option<InFlight<'_>> {
         let mut in_flight = self.in_flight();
-        let of_address = in_flight.iter().filter(|caller| **caller == address).count();
-        if in_flight.len() >= MAX_QUERIES || of_address >= MAX_QUERIES_PER_ADDRESS {
+        let address_queries = in_flight.iter().filter(|caller| **caller == address).count();
+        if in_flight.len() >= MAX_QUERIES || address_queries >= MAX_QUERIES_PER_ADDRESS {
             return None;
         }
         in_flight.push(address);

@@ -25,7 +25,7 @@ pub(super) fn members(
     view: &View,
     status: &Status,
     sessions: &Sessions,
-    own: NodeId,
+    local_node: NodeId,
 ) -> (Vec<NodeRaftState>, Vec<(NodeId, Suffrage)>) {
     let down_after = view.cluster().map(|cluster| cluster.node_down_after()).unwrap_or_default();
     let raft: BTreeMap<NodeId, _> = status.members.iter().map(|member| (member.node_id, member)).collect();
@@ -33,13 +33,14 @@ pub(super) fn members(
     let is_live = |node: &Node| {
         let key = node.id.to_string();
         let state = view.get::<NodeStatus>(&key).map(|status| status.state);
-        let was_heard = view.get::<NodeSchedulability>(&key).is_some();
-        // Until all nodes have had time to reconnect to a new leader, those seen before its term count as live.
+        let has_reported = view.get::<NodeSchedulability>(&key).is_some();
+        // Until all nodes have had time to reconnect to a new leader, nodes that reported in an earlier term count as
+        // live.
         let in_contact = match sessions.unresponsive_for.contains_key(&node.id) {
             true => is_responsive(sessions, node.id, down_after),
-            false => was_heard && sessions.leading_for < down_after.saturating_add(jaco_scheduler::RECONNECT_PERIOD),
+            false => has_reported && sessions.leading_for < down_after.saturating_add(jaco_scheduler::RECONNECT_PERIOD),
         };
-        node.id == own || (state != Some(NodeState::Down) && in_contact)
+        node.id == local_node || (state != Some(NodeState::Down) && in_contact)
     };
     let member = |node: &Node| {
         let raft = raft.get(&node.id);
@@ -52,25 +53,25 @@ pub(super) fn members(
             suffrage: raft.map_or(Suffrage::None, |member| suffrage(member.voter)),
             caught_up: raft.is_some_and(|member| {
                 member.matched.is_some() && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
-            }) && is_known_to_voters(view, status, own, node.id),
+            }) && is_known_to_voters(view, status, local_node, node.id),
         }
     };
     // Raft cannot reach a node whose cluster address is not known.
     let reachable = |node: &&Node| raft.contains_key(&node.id) || !node.cluster_address.is_empty();
     let members = view.list::<Node>().filter(reachable).map(member).collect();
-    let known: BTreeSet<NodeId> = view.list::<Node>().map(|node| node.id).collect();
-    let unknown_members = status.members.iter().filter(|member| !known.contains(&member.node_id));
+    let recorded_nodes: BTreeSet<NodeId> = view.list::<Node>().map(|node| node.id).collect();
+    let unknown_members = status.members.iter().filter(|member| !recorded_nodes.contains(&member.node_id));
     (members, unknown_members.map(|member| (member.node_id, suffrage(member.voter))).collect())
 }
 
-/// Returns whether every responsive voter has this node's record in its log. A voter accepts votes and entries only
-/// from nodes that it knows, so if the node were promoted sooner and this leader died, the remaining voters might be
+/// Returns whether every responsive voter has the record of `node` in its log. A voter accepts votes and entries only
+/// from nodes with a record, so if `node` were promoted sooner and this leader died, the remaining voters might be
 /// unable to elect a leader.
-fn is_known_to_voters(view: &View, status: &Status, own: NodeId, node: NodeId) -> bool {
+fn is_known_to_voters(view: &View, status: &Status, local_node: NodeId, node: NodeId) -> bool {
     let version = view.version::<Node>(&node.to_string());
-    let voters = status.members.iter().filter(|member| member.voter && member.node_id != own);
+    let voters = status.members.iter().filter(|member| member.voter && member.node_id != local_node);
     let mut responsive =
-        voters.filter(|member| member.since_response.is_some_and(|heard| heard < VOTER_RESPONSE_TIMEOUT));
+        voters.filter(|member| member.since_response.is_some_and(|elapsed| elapsed < VOTER_RESPONSE_TIMEOUT));
     responsive.all(|voter| voter.matched.is_some_and(|matched| Some(matched) >= version))
 }
 
@@ -97,19 +98,23 @@ pub(super) fn is_slow(syncs: &VecDeque<Duration>) -> bool {
 
 /// Returns a better leader if this node's disk is slow or full: a responsive voter that is nearly caught up and whose
 /// disk is neither slow nor full.
-pub(super) fn healthier_leader(status: &Status, reports: &BTreeMap<NodeId, NodeReport>, own: NodeId) -> Option<NodeId> {
-    let slow = reports.get(&own).is_some_and(|report| is_slow(&report.syncs));
+pub(super) fn healthier_leader(
+    status: &Status,
+    reports: &BTreeMap<NodeId, NodeReport>,
+    local_node: NodeId,
+) -> Option<NodeId> {
+    let slow = reports.get(&local_node).is_some_and(|report| is_slow(&report.syncs));
     if !slow && !status.log.disk_full {
         return None;
     }
-    let others = status.members.iter().filter(|member| member.voter && member.node_id != own);
-    let fit = others.filter(|member| {
+    let other_voters = status.members.iter().filter(|member| member.voter && member.node_id != local_node);
+    let candidates = other_voters.filter(|member| {
         let report = reports.get(&member.node_id);
-        let is_responsive = member.since_response.is_some_and(|heard| heard < Duration::from_secs(1));
+        let is_responsive = member.since_response.is_some_and(|elapsed| elapsed < Duration::from_secs(1));
         is_responsive
             && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
             && report
                 .is_some_and(|report| !report.disk_full && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC_THRESHOLD))
     });
-    fit.max_by_key(|member| member.matched).map(|member| member.node_id)
+    candidates.max_by_key(|member| member.matched).map(|member| member.node_id)
 }

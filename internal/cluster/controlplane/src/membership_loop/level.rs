@@ -1,4 +1,5 @@
-//! Raises the cluster's feature level to the highest one that every node supports. Performs no I/O.
+//! Raises the cluster's feature level (the version of its stored formats) to the highest one that every node supports.
+//! Performs no I/O.
 //!
 //! The level never decreases. A node that supports only a lower level cannot join or open a session, and its own store
 //! stops working.
@@ -13,8 +14,8 @@ use crate::sessions::NodeReport;
 /// Returns the transaction that raises the level, once every node has reported in this term that it supports a higher
 /// one. Returns `None` until then, and while an upgrade is in progress.
 ///
-/// A concurrent join conflicts with it: every join writes the data keys and checks the cluster record, while this
-/// transaction checks the data keys and writes the cluster record.
+/// The transaction conflicts with a concurrent join: every join writes the data keys and checks the cluster record,
+/// while this transaction checks the data keys and writes the cluster record.
 pub(super) fn raise(view: &View, term: u64, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Transaction> {
     let cluster = view.cluster()?;
     let levels = view.list::<Node>().map(|node| reports.get(&node.id).map(|report| report.hello.feature_level));

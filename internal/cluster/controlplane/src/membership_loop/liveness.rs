@@ -1,5 +1,5 @@
-//! Marks unresponsive nodes as `unreachable` or `down`, evicts those that cannot serve, and publishes what nodes report
-//! in their sessions.
+//! Marks unresponsive nodes as `unreachable` or `down`, evicts replicas from nodes that cannot serve, and writes the
+//! nodes' session reports to the cluster state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::sessions::{SessionTable, publish};
 /// The body of the liveness loop.
 pub struct LivenessPass {
     store: Arc<dyn Store>,
-    table: SessionTable,
+    session_table: SessionTable,
     evictions: Evictions,
 }
 
 impl LivenessPass {
-    pub(super) fn new(store: Arc<dyn Store>, table: SessionTable) -> Self {
-        LivenessPass { store, table, evictions: Evictions::default() }
+    pub(super) fn new(store: Arc<dyn Store>, session_table: SessionTable) -> Self {
+        LivenessPass { store, session_table, evictions: Evictions::default() }
     }
 }
 
@@ -32,11 +32,11 @@ impl LoopBody for LivenessPass {
     }
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
-        let Some((term, sessions)) = self.table.tick() else { return Ok(()) };
+        let Some((term, sessions)) = self.session_table.tick() else { return Ok(()) };
         let view: View = self.store.view();
-        let mut transactions = evaluate_liveness(&view, term, self.table.own(), &sessions);
+        let mut transactions = evaluate_liveness(&view, term, self.session_table.local_node(), &sessions);
         transactions.extend(self.evictions.evaluate(&view, term, sessions.leading_for));
-        let reports = self.table.reports();
+        let reports = self.session_table.reports();
         let reported = reports.iter().filter_map(|(node, report)| {
             let node = view.get::<Node>(&node.to_string())?;
             publish(&view, term, node, report)

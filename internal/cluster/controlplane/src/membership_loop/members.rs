@@ -56,7 +56,7 @@ pub enum MembershipPassError {
 /// The body of the membership loop.
 pub struct MembershipPass {
     store: Arc<dyn Store>,
-    table: SessionTable,
+    session_table: SessionTable,
     raft: Arc<dyn RaftMembership>,
     /// Nodes that joined but never reported, and when this term started waiting for them, on the session table's clock.
     awaited_since: BTreeMap<NodeId, Duration>,
@@ -66,10 +66,10 @@ pub struct MembershipPass {
 }
 
 impl MembershipPass {
-    pub(super) fn new(store: Arc<dyn Store>, table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
+    pub(super) fn new(store: Arc<dyn Store>, session_table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
         MembershipPass {
             store,
-            table,
+            session_table,
             raft,
             awaited_since: BTreeMap::new(),
             term: 0,
@@ -79,15 +79,15 @@ impl MembershipPass {
 
     async fn apply_step(&self, view: &View, status: &Status, step: MembershipStep) -> Result<(), MembershipPassError> {
         tracing::info!(?step, "changing Raft membership");
-        let with = |node: NodeId| status.voters.iter().copied().chain([node]).collect::<BTreeSet<_>>();
-        let without = |node: NodeId| status.voters.iter().copied().filter(|voter| *voter != node).collect();
+        let voters_with = |node: NodeId| status.voters.iter().copied().chain([node]).collect::<BTreeSet<_>>();
+        let voters_without = |node: NodeId| status.voters.iter().copied().filter(|voter| *voter != node).collect();
         let result = match step {
             MembershipStep::AddLearner(node) => match decide::target(view, node) {
                 Some(target) => self.raft.add_learner(target).await.map(|_| ()),
                 None => Ok(()),
             },
-            MembershipStep::Promote(node) => self.raft.change_voters(with(node)).await.map(|_| ()),
-            MembershipStep::Demote(node) => self.raft.change_voters(without(node)).await.map(|_| ()),
+            MembershipStep::Promote(node) => self.raft.change_voters(voters_with(node)).await.map(|_| ()),
+            MembershipStep::Demote(node) => self.raft.change_voters(voters_without(node)).await.map(|_| ()),
             MembershipStep::Remove(node) => self.raft.remove_member(node).await.map(|_| ()),
             MembershipStep::TransferLeadership(node) => self.raft.transfer_leadership(node).await,
         };
@@ -99,19 +99,22 @@ impl MembershipPass {
     fn reports_since_upgrade(&mut self, view: &View) -> BTreeMap<NodeId, NodeReport> {
         let version = view.version::<Upgrade>(CLUSTER_KEY);
         if self.upgrade_seen.0 != version {
-            self.upgrade_seen = (version, self.table.now());
+            self.upgrade_seen = (version, self.session_table.now());
         }
-        let mut reports = self.table.reports();
+        let mut reports = self.session_table.reports();
         reports.retain(|_, report| report.last_seen >= self.upgrade_seen.1);
         reports
     }
 
     /// Removes nodes that joined long ago but never reported.
-    async fn remove_unheard(&mut self, view: &View, term: u64) -> Result<(), MembershipPassError> {
-        let now = self.table.now();
-        let reports = self.table.reports();
+    async fn remove_unreported_nodes(&mut self, view: &View, term: u64) -> Result<(), MembershipPassError> {
+        let now = self.session_table.now();
+        let reports = self.session_table.reports();
         let mut awaited_since = BTreeMap::new();
-        for node in view.list::<Node>().filter(|node| !reports.contains_key(&node.id) && node.id != self.table.own()) {
+        for node in view
+            .list::<Node>()
+            .filter(|node| !reports.contains_key(&node.id) && node.id != self.session_table.local_node())
+        {
             let Some(transaction) = remove_never_reported(view, term, node) else { continue };
             let since = self.awaited_since.get(&node.id).copied().unwrap_or(now);
             awaited_since.insert(node.id, since);
@@ -133,7 +136,7 @@ impl LoopBody for MembershipPass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), MembershipPassError> {
         for _ in 0..MAX_STEPS {
-            let Some((term, sessions)) = self.table.liveness() else { return Ok(()) };
+            let Some((term, sessions)) = self.session_table.liveness() else { return Ok(()) };
             let view = self.store.view();
             let status = self.raft.status();
             if let Some(voters) = &status.pending_voters {
@@ -142,16 +145,16 @@ impl LoopBody for MembershipPass {
                 changed.map_err(|source| MembershipPassError::Unfinished { source })?;
                 continue;
             }
-            if view.cluster().is_none() || status.changing || context.shutdown.is_cancelled() {
+            if view.cluster().is_none() || status.is_changing_membership || context.shutdown.is_cancelled() {
                 return Ok(());
             }
             if self.term != term {
                 self.awaited_since.clear();
                 self.term = term;
             }
-            self.remove_unheard(&view, term).await?;
-            let own = self.table.own();
-            if let Some(to) = decide::healthier_leader(&status, &self.table.reports(), own) {
+            self.remove_unreported_nodes(&view, term).await?;
+            let local_node = self.session_table.local_node();
+            if let Some(to) = decide::healthier_leader(&status, &self.session_table.reports(), local_node) {
                 let full = status.log.disk_full;
                 tracing::warn!(%to, full, "transferring leadership because this node's disk is slow or full");
                 let step = MembershipStep::TransferLeadership(to);
@@ -165,12 +168,12 @@ impl LoopBody for MembershipPass {
             }
             if let Some(target) = decide::changed_address(&view, &status) {
                 let node = target.node_id;
-                let taken = self.raft.add_learner(target).await;
-                taken.map_err(|source| MembershipPassError::Address { node, source })?;
+                let result = self.raft.add_learner(target).await;
+                result.map_err(|source| MembershipPassError::Address { node, source })?;
                 continue;
             }
-            let (members, unknown_members) = decide::members(&view, &status, &sessions, own);
-            let Some(step) = membership_step(&members, &unknown_members, own) else { return Ok(()) };
+            let (members, unknown_members) = decide::members(&view, &status, &sessions, local_node);
+            let Some(step) = membership_step(&members, &unknown_members, local_node) else { return Ok(()) };
             self.apply_step(&view, &status, step).await?;
         }
         Ok(())

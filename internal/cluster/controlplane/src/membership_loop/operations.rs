@@ -14,18 +14,19 @@ use crate::sessions::SessionTable;
 /// Maximum number of consecutive passes. Each builds on the commits of the previous one.
 const MAX_PASSES: usize = 16;
 
-/// The body of the drain and removal loop. It keeps only timers in memory; requests and their progress are records.
+/// The body of the drain and removal loop. It keeps only timers in memory; requests and their progress are stored in
+/// the cluster state.
 pub struct OperationsPass {
     store: Arc<dyn Store>,
-    table: SessionTable,
+    session_table: SessionTable,
     raft: Arc<dyn RaftMembership>,
-    departures: NodeOperations,
+    operations: NodeOperations,
     term: u64,
 }
 
 impl OperationsPass {
-    pub(super) fn new(store: Arc<dyn Store>, table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
-        OperationsPass { store, table, raft, departures: NodeOperations::new(), term: 0 }
+    pub(super) fn new(store: Arc<dyn Store>, session_table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
+        OperationsPass { store, session_table, raft, operations: NodeOperations::new(), term: 0 }
     }
 }
 
@@ -34,9 +35,9 @@ impl LoopBody for OperationsPass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         for _ in 0..MAX_PASSES {
-            let Some((term, _)) = self.table.liveness() else { return Ok(()) };
+            let Some((term, _)) = self.session_table.liveness() else { return Ok(()) };
             if self.term != term {
-                self.departures.reset();
+                self.operations.reset();
                 self.term = term;
             }
             let view = self.store.view();
@@ -45,11 +46,11 @@ impl LoopBody for OperationsPass {
             }
             let status = self.raft.status();
             // Until a removal is committed, the node is still a Raft member, although the status no longer lists it.
-            if status.changing {
+            if status.is_changing_membership {
                 return Ok(());
             }
-            let in_raft: BTreeSet<_> = status.members.iter().map(|member| member.node_id).collect();
-            let plan = self.departures.pass(&view, term, self.table.now(), &in_raft);
+            let raft_members: BTreeSet<_> = status.members.iter().map(|member| member.node_id).collect();
+            let plan = self.operations.pass(&view, term, self.session_table.now(), &raft_members);
             if plan.transactions.is_empty() {
                 return Ok(());
             }

@@ -38,11 +38,11 @@ fn status(members: Vec<MemberStatus>) -> Status {
         term: 1,
         leader: Some(OWN),
         is_leader: true,
-        quorum_acked: Some(Duration::ZERO),
+        since_quorum_ack: Some(Duration::ZERO),
         voters,
         learners,
         members,
-        changing: false,
+        is_changing_membership: false,
         pending_voters: None,
         snapshot_index: None,
         log: LogUsage::default(),
@@ -195,9 +195,9 @@ async fn pass(status: Status, fails: bool) -> (Vec<String>, Result<(), Membershi
     let table = SessionTable::new(SessionTableOptions {
         predecessor: Arc::new(()),
         store: Arc::clone(&store),
-        own: OWN,
+        local_node: OWN,
         clock: Arc::new(ManualClock::new(1)),
-        terms: jaco_scheduler::LeaseTerms::default(),
+        lease_terms: jaco_scheduler::LeaseTerms::default(),
     });
     let raft = Arc::new(FakeRaft { status: Mutex::new(status), changes: Mutex::default(), fails });
     let mut pass = LeaderLoops::new(store, table, raft.clone()).members();
@@ -210,7 +210,7 @@ async fn pass(status: Status, fails: bool) -> (Vec<String>, Result<(), Membershi
 fn pending_voters() -> Status {
     let members = vec![member(1, true, 0), member(2, true, 0), member(3, true, 0)];
     let goal = Some(vec![NodeId(1), NodeId(2), NodeId(3)]);
-    Status { changing: true, pending_voters: goal, ..status(members) }
+    Status { is_changing_membership: true, pending_voters: goal, ..status(members) }
 }
 
 #[tokio::test]
@@ -301,9 +301,9 @@ async fn loops_slow_down_on_a_follower_and_speed_up_on_the_leader() {
     let table = SessionTable::new(SessionTableOptions {
         store: store.clone(),
         predecessor: Arc::new(()),
-        own: OWN,
+        local_node: OWN,
         clock: Arc::new(ManualClock::new(1)),
-        terms: Default::default(),
+        lease_terms: Default::default(),
     });
     let raft =
         FakeRaft { status: Mutex::new(status(vec![member(1, true, 0)])), changes: Mutex::default(), fails: false };

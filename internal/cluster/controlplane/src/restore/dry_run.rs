@@ -8,7 +8,7 @@ use jaco_identity::{RecoveryKey, load_node_id};
 use jaco_types::{Node, UserError};
 
 use super::Restore;
-use crate::backup::{Backup, Reader, read_backup};
+use crate::backup::{Backup, ReaderVersion, read_backup};
 use crate::error::Step;
 
 /// Restores a backup into the empty `data_dir`, and opens the result as a daemon would. Blocks.
@@ -20,7 +20,7 @@ use crate::error::Step;
 /// `backup_incompatible`; `validation_failed` for a wrong recovery key.
 pub fn dry_run_restore(
     mut file: impl Read + Seek,
-    reader: Reader<'_>,
+    reader: ReaderVersion<'_>,
     recovery_key: Option<&RecoveryKey>,
     data_dir: &Path,
 ) -> Result<Backup, UserError> {
@@ -49,7 +49,7 @@ pub fn dry_run_restore(
             Some(node.id)
         }
     };
-    let failed = |reason: &dyn std::fmt::Display| Step::OpenDryRun.failed(reason);
-    let opened = id.map(|id| read_state(data_dir, id)).transpose().map_err(|error| failed(&error))?;
-    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"the state is empty").into())
+    let open_error = |reason: &dyn std::fmt::Display| Step::OpenDryRun.failed(reason);
+    let opened = id.map(|id| read_state(data_dir, id)).transpose().map_err(|error| open_error(&error))?;
+    opened.flatten().map(|_| backup).ok_or_else(|| open_error(&"the state is empty").into())
 }

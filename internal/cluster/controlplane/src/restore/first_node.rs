@@ -1,4 +1,4 @@
-//! Builds the data directory of the only node of a new cluster incarnation.
+//! Builds the data directory of the only node in a restored or recovered cluster.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub(super) struct FirstNode<'a> {
     /// The node's key: a new one for a restore, the current one for a recovery.
     pub(super) key: &'a PrivateKey,
     /// The data keys of the old incarnation.
-    pub(super) keys: &'a Keyring,
+    pub(super) data_keys: &'a Keyring,
     /// The new incarnation, whose node has no keys yet; [`FirstNode::build`] adds them.
     pub(super) incarnation: NewIncarnation,
 }
@@ -29,11 +29,11 @@ pub(super) struct FirstNode<'a> {
 impl FirstNode<'_> {
     /// Writes the state, the certificate and the join record into the staging directory.
     pub(super) fn build(mut self, staging: &Path, machine: StateMachine) -> Result<(), UserError> {
-        let seal_key = self.directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
+        let encryption_key = self.directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
         self.incarnation.node.public_keys = vec![self.key.public_key().to_string()];
-        self.incarnation.node.seal_key = seal_key.public().to_string();
-        let encryption = Encryption::new(self.incarnation.node.id, seal_key);
-        let machine = begin_incarnation(machine, &self.incarnation, self.keys, &encryption)?;
+        self.incarnation.node.seal_key = encryption_key.public().to_string();
+        let encryption = Encryption::new(self.incarnation.node.id, encryption_key);
+        let machine = begin_incarnation(machine, &self.incarnation, self.data_keys, &encryption)?;
         let authority = encryption.authority(&machine.view())?;
         let certificate = self.certificate(&authority)?;
         self.install(&certificate, authority.certificate(), &machine)?;
@@ -55,8 +55,8 @@ impl FirstNode<'_> {
         authority: &Certificate,
         machine: &StateMachine,
     ) -> Result<(), InternalError> {
-        let failed = |error| Step::StoreCertificate.failed(error);
-        self.directory.install(certificate, authority).map_err(failed)?;
+        let store_error = |error| Step::StoreCertificate.failed(error);
+        self.directory.install(certificate, authority).map_err(store_error)?;
         let view = machine.view();
         let record = JoinRecord {
             cluster_id: view.cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default(),
@@ -68,7 +68,7 @@ impl FirstNode<'_> {
             nodes: Vec::new(),
             serves_ipv6: view.cluster().is_some_and(|cluster| cluster.serves_ipv6),
         };
-        self.directory.write_join(&record).map_err(failed)
+        self.directory.write_join(&record).map_err(store_error)
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn lock(data_dir: &Path) -> Result<DataDirLock, UserError> {
             RestoreError::DaemonRunning { holder: holder.to_string(), path: path.clone() }
         }
         LockError::Io { ref source, .. } => {
-            RestoreError::CannotLock { what: error.to_string(), reason: source.to_string() }
+            RestoreError::CannotLock { message: error.to_string(), reason: source.to_string() }
         }
     })?;
     Staging::finish(&lock).map_err(|error| Step::FinishEarlierRestore.failed(error))?;

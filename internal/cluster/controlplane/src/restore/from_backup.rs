@@ -1,6 +1,6 @@
 //! Restores a backup into an empty data directory.
 //!
-//! That directory's node becomes the only member of a new cluster incarnation.
+//! That directory's node becomes the only member of the restored cluster.
 
 use std::io::Read;
 use std::path::Path;
@@ -10,17 +10,17 @@ use jaco_identity::{NodeDirectory, RecoveryKey, load_node_id, load_or_create_nod
 use jaco_types::{ErrorCode, Node, UserError};
 
 use super::first_node::{FirstNode, lock};
-use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, decrypt_data_keys};
-use super::staging::{Replaced, Staging};
-use crate::backup::{BackupMeta, Reader, read_backup};
+use super::new_incarnation::{NewIncarnation, Origin, SourceRepository, decrypt_data_keys};
+use super::staging::{OldStatePolicy, Staging};
+use crate::backup::{BackupMeta, ReaderVersion, read_backup};
 use crate::error::{RestoreError, Step};
 
 /// The parameters of a restore.
 pub struct Restore<'a> {
     /// The target directory. It must not contain cluster state yet.
     pub data_dir: &'a Path,
-    /// This JACO version, which must support the backup.
-    pub reader: Reader<'a>,
+    /// Describes this JACO version, which must support the backup's format.
+    pub reader: ReaderVersion<'a>,
     /// The key that `jaco cluster init` printed.
     pub recovery_key: &'a RecoveryKey,
     /// The new node's record. Its ID and keys are generated here.
@@ -30,7 +30,7 @@ pub struct Restore<'a> {
     /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas may start.
     pub old_nodes_are_off: bool,
     /// The repository that the backup was read from.
-    pub repository: Option<FoundRepository>,
+    pub repository: Option<SourceRepository>,
 }
 
 impl Restore<'_> {
@@ -53,18 +53,19 @@ impl Restore<'_> {
         add_images: impl FnOnce(&Path) -> Result<(), UserError>,
     ) -> Result<BackupMeta, UserError> {
         let backup = read_backup(backup, self.reader).map_err(|error| error.user_error())?;
-        let keys = decrypt_data_keys(&backup.machine.view(), self.recovery_key)?;
+        let data_keys = decrypt_data_keys(&backup.machine.view(), self.recovery_key)?;
         let lock = lock(self.data_dir)?;
         check_no_cluster_state(&lock)?;
-        let staging = Staging::begin(&lock, Replaced::Discard).map_err(|error| Step::DataDirectory.failed(error))?;
+        let staging =
+            Staging::begin(&lock, OldStatePolicy::Discard).map_err(|error| Step::DataDirectory.failed(error))?;
         let id =
             load_or_create_node_id(staging.path(), rand::random()).map_err(|error| Step::NodeIdentity.failed(error))?;
         let directory = NodeDirectory::open(staging.path()).map_err(|error| Step::NodeDirectory.failed(error))?;
         let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
-        let first = FirstNode {
+        let first_node = FirstNode {
             directory: &directory,
             key: &key,
-            keys: &keys,
+            data_keys: &data_keys,
             incarnation: NewIncarnation {
                 origin: Origin::Backup,
                 feature_level: self.reader.feature_level,
@@ -76,17 +77,18 @@ impl Restore<'_> {
             },
         };
         let blobs = jaco_project_store::BlobDisk::new(staging.path());
-        backup.blobs.iter().try_for_each(|chunk| chunk.restore(&blobs, &keys))?;
+        backup.blobs.iter().try_for_each(|chunk| chunk.restore(&blobs, &data_keys))?;
         add_images(staging.path())?;
-        first.build(staging.path(), backup.machine)?;
-        staging.commit().map_err(|error| Step::PlaceRestored.failed(error))?;
+        first_node.build(staging.path(), backup.machine)?;
+        staging.commit().map_err(|error| Step::InstallRestoredState.failed(error))?;
         Ok(backup.meta)
     }
 }
 
 /// Checks in advance whether existing state in the data directory would prevent a restore. Blocks.
 ///
-/// A directory that cannot be inspected, such as that of a running daemon, passes. The restore itself reports that.
+/// A directory that cannot be inspected, such as that of a running daemon, passes this check. The restore itself
+/// reports the error.
 ///
 /// # Errors
 /// `restore_not_empty`.
@@ -123,8 +125,8 @@ fn check_no_cluster_state(lock: &DataDirLock) -> Result<(), UserError> {
     let exists = |name: &str| data_dir.join(name).try_exists().map_err(|error| Step::DataDirectory.failed(error));
     if exists("node/join.json")? {
         let directory = NodeDirectory::open(data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
-        let joined = directory.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
-        if joined.is_some_and(|record| !record.peers.is_empty()) {
+        let join_record = directory.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
+        if join_record.is_some_and(|record| !record.peers.is_empty()) {
             return not_empty();
         }
     }

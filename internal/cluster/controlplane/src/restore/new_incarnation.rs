@@ -1,4 +1,4 @@
-//! Computes the initial state of a new cluster incarnation from the state of the old one.
+//! Computes the initial state of a restored or recovered cluster (the new incarnation) from the state of the old one.
 //!
 //! Pure, except for generating random keys and nonces.
 
@@ -66,13 +66,13 @@ pub(super) struct NewIncarnation {
     /// rejoins. Otherwise exclusive replicas do not start.
     pub old_nodes_are_off: bool,
     /// The repository that its state was read from.
-    pub repository: Option<FoundRepository>,
+    pub repository: Option<SourceRepository>,
 }
 
-/// The backup repository as the restore accessed it. It replaces the recorded one, whose disk or credentials may be
-/// gone.
+/// The backup repository settings that the restore used. They replace the stored settings, whose disk or credentials
+/// may no longer exist.
 #[derive(Debug, Clone)]
-pub struct FoundRepository {
+pub struct SourceRepository {
     /// See [`BackupSettings::repository`].
     pub address: String,
     /// Whether the repository is a directory on the restored node.
@@ -83,7 +83,7 @@ pub struct FoundRepository {
     pub volumes: BTreeSet<String>,
 }
 
-fn internal(reason: impl std::fmt::Display) -> InternalError {
+fn plan_error(reason: impl std::fmt::Display) -> InternalError {
     Step::PlanIncarnation.failed(reason)
 }
 
@@ -96,7 +96,7 @@ fn internal(reason: impl std::fmt::Display) -> InternalError {
 /// node.
 ///
 /// # Errors
-/// `cluster_uninitialized` if the state has no cluster; `internal` if a data key is missing from `keys`.
+/// `cluster_uninitialized` if the state has no cluster; `plan_error` if a data key is missing from `keys`.
 pub(super) fn begin_incarnation(
     mut machine: StateMachine,
     new: &NewIncarnation,
@@ -116,13 +116,13 @@ pub(super) fn begin_incarnation(
         transaction.writes = std::mem::replace(&mut writes, rest);
         if writes.is_empty() {
             if let Some(cluster) = old.cluster()
-                && !unrecorded_data(&old, new).is_empty()
+                && !missing_volume_records(&old, new).is_empty()
             {
                 let from = cluster.feature_level.to_string();
                 let to = ClusterMeta::VOLUME_COPIES_LEVEL.to_string();
                 transaction.audit("feature_level_raised", [("from", from), ("to", to)]);
             }
-            transaction.audit.push(event(&old, new));
+            transaction.audit.push(audit_event(&old, new));
         }
         apply(&mut machine, &mut meta, transaction)?;
     }
@@ -133,13 +133,13 @@ pub(super) fn begin_incarnation(
         let Some(step) = plan_rotation(&machine.view(), encryption)? else { return Ok(machine) };
         apply(&mut machine, &mut meta, step)?;
     }
-    Err(internal("data key rotation did not converge").into())
+    Err(plan_error("data key rotation did not converge").into())
 }
 
 /// Decrypts all data keys in a state with the recovery key.
 ///
 /// # Errors
-/// `validation_failed` for another cluster's recovery key; `internal` for a corrupt key copy.
+/// `validation_failed` for another cluster's recovery key; `plan_error` for a corrupt key copy.
 pub fn decrypt_data_keys(view: &View, recovery: &RecoveryKey) -> Result<Keyring, UserError> {
     let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
     let expected = view.list::<RecoveryRecipient>().next().ok_or(RestoreError::NoCluster)?;
@@ -152,24 +152,24 @@ pub fn decrypt_data_keys(view: &View, recovery: &RecoveryKey) -> Result<Keyring,
     }
     let mut keyring = Keyring::new();
     for record in view.list::<DataKey>() {
-        let copy = DataKeyCopy::from_text(&record.recovery).map_err(internal)?;
-        keyring.insert(copy.decrypt(recovery.secret(), &cluster.cluster_id).map_err(internal)?);
+        let copy = DataKeyCopy::from_text(&record.recovery).map_err(plan_error)?;
+        keyring.insert(copy.decrypt(recovery.secret(), &cluster.cluster_id).map_err(plan_error)?);
     }
     Ok(keyring)
 }
 
 fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transaction) -> Result<(), InternalError> {
-    let command = Command::new(transaction).map_err(internal)?;
+    let command = Command::new(transaction).map_err(plan_error)?;
     let outcome = machine.apply(*meta, &command);
     meta.index = meta.index.saturating_add(1);
     match outcome {
         Outcome::Committed { .. } => Ok(()),
-        Outcome::CheckFailed { failed } => Err(internal(format!("transaction precondition {failed} failed"))),
-        Outcome::Repeated(_) | Outcome::RequestTooOld => Err(internal("a transaction was mistaken for a duplicate")),
+        Outcome::CheckFailed { failed } => Err(plan_error(format!("transaction precondition {failed} failed"))),
+        Outcome::Repeated(_) | Outcome::RequestTooOld => Err(plan_error("a transaction was mistaken for a duplicate")),
     }
 }
 
-fn event(old: &View, new: &NewIncarnation) -> AuditEvent {
+fn audit_event(old: &View, new: &NewIncarnation) -> AuditEvent {
     let old_nodes: Vec<String> = other_nodes(old, new.node.id).map(|node| node.hostname.to_string()).collect();
     let payload = BTreeMap::from([
         ("hostname".to_owned(), new.node.hostname.to_string()),
@@ -180,84 +180,86 @@ fn event(old: &View, new: &NewIncarnation) -> AuditEvent {
     AuditEvent { event: new.origin.audit_event().to_owned(), payload }
 }
 
-fn other_nodes(view: &View, own: NodeId) -> impl Iterator<Item = &Node> {
-    view.list::<Node>().filter(move |node| node.id != own)
+fn other_nodes(view: &View, local_node: NodeId) -> impl Iterator<Item = &Node> {
+    view.list::<Node>().filter(move |node| node.id != local_node)
 }
 
 /// Returns the writes that turn the old state into the new one.
 fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>, UserError> {
     let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
-    let own = new.node.id;
-    let mut all = Transaction::new(Actor::System);
+    let local_node = new.node.id;
+    let mut transaction = Transaction::new(Actor::System);
     let mut feature_level = cluster.feature_level;
-    for copy in unrecorded_data(view, new) {
-        // The only node would raise the level anyway, but its scheduler could place the replica first.
+    for copy in missing_volume_records(view, new) {
+        // The only node would raise the level later anyway, but its scheduler could place the replica before that.
         feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
-        all.put(copy);
+        transaction.put(copy);
     }
-    all.put(ClusterMeta { incarnation: new.incarnation, feature_level, ..cluster.clone() });
+    transaction.put(ClusterMeta { incarnation: new.incarnation, feature_level, ..cluster.clone() });
     for record in view.list::<DataKey>() {
-        all.put(with_copy(record, new, keys, &cluster.cluster_id)?);
+        transaction.put(with_key_copy(record, new, keys, &cluster.cluster_id)?);
     }
-    for node in other_nodes(view, own) {
-        replace_with_tombstone(&mut all, view, node, new.now_ms);
+    for node in other_nodes(view, local_node) {
+        replace_with_tombstone(&mut transaction, view, node, new.now_ms);
     }
-    delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
-    delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
-    delete_all::<jaco_types::Upgrade>(&mut all, view, |_| true);
-    // The new data directory has no sequence number, and must not look restored from a snapshot. Data already flagged
-    // as outdated stays flagged.
-    let record = view.get::<NodeMark>(&own.to_string());
+    delete_all::<NodeStatus>(&mut transaction, view, |record| record.id != local_node);
+    delete_all::<jaco_types::HostPaths>(&mut transaction, view, |_| true);
+    delete_all::<jaco_types::Upgrade>(&mut transaction, view, |_| true);
+    // The new data directory has no sequence number. Reset the recorded one, or the node would appear to be restored
+    // from a snapshot. Data already flagged as outdated stays flagged.
+    let record = view.get::<NodeMark>(&local_node.to_string());
     let data_waits = new.origin == Origin::NodeWithOldData || record.is_some_and(|record| record.data_waits);
     if cluster.has_sequence_numbers() && (record.is_some() || data_waits) {
-        all.put(NodeMark { data_waits, ..NodeMark::unmarked(own) });
+        transaction.put(NodeMark { data_waits, ..NodeMark::initial(local_node) });
     }
-    delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
-    delete_all::<NodeOperation>(&mut all, view, |_| true);
-    delete_all::<JoinToken>(&mut all, view, |_| true);
-    delete_all::<ReplicaObserved>(&mut all, view, |record| record.node != own);
-    for subnet in view.list::<Subnet>().filter(|subnet| subnet.node != own) {
-        all.delete::<Claim>(Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()));
+    delete_all::<NodeSchedulability>(&mut transaction, view, |record| record.id != local_node);
+    delete_all::<NodeOperation>(&mut transaction, view, |_| true);
+    delete_all::<JoinToken>(&mut transaction, view, |_| true);
+    delete_all::<ReplicaObserved>(&mut transaction, view, |record| record.node != local_node);
+    for subnet in view.list::<Subnet>().filter(|subnet| subnet.node != local_node) {
+        transaction.delete::<Claim>(Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()));
     }
-    delete_all::<Subnet>(&mut all, view, |record| record.node != own);
-    fence_exclusive_slots(&mut all, view, new);
-    pause_backups(&mut all, view, new, keys)?;
+    delete_all::<Subnet>(&mut transaction, view, |record| record.node != local_node);
+    fence_exclusive_slots(&mut transaction, view, new);
+    pause_backups(&mut transaction, view, new, keys)?;
     // Firing alerts belong to the old cluster, which may still have those problems.
-    delete_all::<jaco_types::AlertState>(&mut all, view, |_| new.origin == Origin::Backup);
-    all.put(new.node.clone());
+    delete_all::<jaco_types::AlertState>(&mut transaction, view, |_| new.origin == Origin::Backup);
+    transaction.put(new.node.clone());
     // The node reports `ready` itself.
-    all.put(NodeStatus {
-        id: own,
+    transaction.put(NodeStatus {
+        id: local_node,
         state: NodeState::Joining,
         details: BTreeMap::new(),
         short_silences: Default::default(),
     });
-    all.put(NodeSchedulability { id: own, schedulable: true });
-    Ok(all.writes)
+    transaction.put(NodeSchedulability { id: local_node, schedulable: true });
+    Ok(transaction.writes)
 }
 
-/// Returns a volume record for each replica on another node that had anonymous volumes or modified files. Only its
-/// observation, which is being deleted, shows this, and the replica must not start with empty data without
-/// confirmation.
-fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
+/// Returns a volume record for each replica on another node that had anonymous volumes or modified files. The only
+/// evidence of that data is the replica's observation, which is being deleted. The volume record keeps the replica from
+/// starting with empty data without confirmation.
+fn missing_volume_records(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     if view.records_volumes() || new.feature_level < ClusterMeta::VOLUME_COPIES_LEVEL {
         return Vec::new();
     }
     // At feature level 1, observations do not report anonymous volumes.
     let must_check_spec = view.cluster().is_some_and(|cluster| cluster.feature_level == 1);
     let has_data = |replica: &&ReplicaDesired| {
-        let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
+        let observed =
+            view.get::<ReplicaObserved>(replica.id.as_str()).filter(|observed| observed.node == replica.node);
         let service =
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
-        let declares_one = must_check_spec
+        let declares_anonymous_volume = must_check_spec
             && service.is_some_and(|service| {
                 service.container.mounts.iter().any(|mount| matches!(mount, Mount::Anonymous { read_only: false, .. }))
             });
         replica.role == ReplicaRole::Current
             && replica.node != new.node.id
             && replica.index.number().is_some()
-            && seen.is_some_and(|seen| {
-                (seen.has_anonymous_volumes || declares_one) && seen.state != ReplicaState::Completed
+            && observed.is_some_and(|observed| {
+                (observed.has_anonymous_volumes || declares_anonymous_volume)
+                    && observed.state != ReplicaState::Completed
             })
     };
     let record = |replica: &ReplicaDesired| {
@@ -274,7 +276,7 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
 /// Pauses backups in a restored cluster. It may be a test restore running next to the live cluster, whose backups it
 /// must not displace. A cluster restored from a repository waits for all volume data in that repository to be restored.
 fn pause_backups(
-    all: &mut Transaction,
+    transaction: &mut Transaction,
     view: &View,
     new: &NewIncarnation,
     keys: &Keyring,
@@ -284,43 +286,43 @@ fn pause_backups(
         return Ok(());
     }
     let mut settings = BackupSettings { is_paused: true, is_restored: true, ..settings.clone() };
-    if let Some(found) = &new.repository {
-        settings.repository.clone_from(&found.address);
-        settings.node = found.is_directory.then(|| new.node.hostname.clone());
-        settings.secrets = keys.encrypt_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
-        let awaited = BTreeSet::from_iter(copies_to_await(view, &found.volumes).into_iter().map(Stored::key));
-        // Leftovers from an earlier restore must not compete with newer data.
+    if let Some(repository) = &new.repository {
+        settings.repository.clone_from(&repository.address);
+        settings.node = repository.is_directory.then(|| new.node.hostname.clone());
+        settings.secrets = keys.encrypt_text::<BackupSettings>(CLUSTER_KEY, &repository.secrets).map_err(plan_error)?;
+        let awaited = BTreeSet::from_iter(copies_to_await(view, &repository.volumes).into_iter().map(Stored::key));
+        // Copies that still await an earlier restore must not compete with newer data.
         for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() != awaited.contains(&copy.key())) {
             let state = if copy.awaits_restore() { CopyState::Valid } else { CopyState::AwaitsRestore };
-            all.put(VolumeCopy { state, ..copy.clone() });
+            transaction.put(VolumeCopy { state, ..copy.clone() });
         }
     }
-    all.put(settings);
-    // The cluster state was copied during the run that created this backup.
+    transaction.put(settings);
+    // The state was captured while this backup was running, so it still records the backup as in progress.
     for result in view.list::<BackupResult>().filter(|result| result.is_running) {
-        all.put(BackupResult { is_running: false, ..result.clone() });
+        transaction.put(BackupResult { is_running: false, ..result.clone() });
     }
     Ok(())
 }
 
-fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) -> bool) {
-    for record in view.list::<T>().filter(|record| which(record)) {
-        all.delete::<T>(record.key());
+fn delete_all<T: Stored>(transaction: &mut Transaction, view: &View, predicate: impl Fn(&T) -> bool) {
+    for record in view.list::<T>().filter(|record| predicate(record)) {
+        transaction.delete::<T>(record.key());
     }
 }
 
-/// Adds a copy of the data key for the remaining node. The old nodes' copies stay until the key is rotated; they are
-/// the reason for rotating it.
-fn with_copy(
+/// Adds a copy of the data key for the remaining node. The old nodes' copies are kept, because they trigger the key
+/// rotation that removes them.
+fn with_key_copy(
     record: &DataKey,
     new: &NewIncarnation,
     keys: &Keyring,
     cluster_id: &str,
 ) -> Result<DataKey, InternalError> {
-    let missing = || internal(format!("data key {} is missing", record.epoch));
+    let missing = || plan_error(format!("data key {} is missing", record.epoch));
     let key = keys.get(record.epoch).ok_or_else(missing)?;
-    let recipient: EncryptionPublicKey = new.node.seal_key.parse().map_err(internal)?;
-    let copy = DataKeyCopy::encrypt(key, &recipient, cluster_id).map_err(internal)?;
+    let recipient: EncryptionPublicKey = new.node.seal_key.parse().map_err(plan_error)?;
+    let copy = DataKeyCopy::encrypt(key, &recipient, cluster_id).map_err(plan_error)?;
     let mut record = record.clone();
     record.copies.insert(new.node.id.to_string(), copy.to_text());
     Ok(record)
@@ -328,28 +330,28 @@ fn with_copy(
 
 /// Blocks exclusive replicas unless the old nodes are off, since they may still be running there. This includes the
 /// remaining node's replicas, because the old cluster may have rescheduled them after this state was captured.
-fn fence_exclusive_slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
-    let own = new.node.id;
-    let held = view.list::<ExclusiveSlot>().filter(|slot| !slot.released);
+fn fence_exclusive_slots(transaction: &mut Transaction, view: &View, new: &NewIncarnation) {
+    let local_node = new.node.id;
+    let held_slots = view.list::<ExclusiveSlot>().filter(|slot| !slot.released);
     if new.old_nodes_are_off {
-        for slot in held.filter(|slot| slot.owner != own) {
-            all.put(ExclusiveSlot { released: true, ..slot.clone() });
+        for slot in held_slots.filter(|slot| slot.owner != local_node) {
+            transaction.put(ExclusiveSlot { released: true, ..slot.clone() });
         }
         return;
     }
-    for slot in held {
-        all.put(ExclusiveSlot { owner: ExclusiveSlot::OLD_INCARNATION, ..slot.clone() });
+    for slot in held_slots {
+        transaction.put(ExclusiveSlot { owner: ExclusiveSlot::OLD_INCARNATION, ..slot.clone() });
     }
     for record in view.list::<ReplicaDesired>().filter(|record| is_exclusive(view, record)) {
         let key = record.id.as_str();
-        // The runtime would start a replica that is assigned to this node. Without the record, it is scheduled again,
-        // which waits for the slot.
-        if record.node == own {
-            all.delete::<ReplicaDesired>(key);
+        // The runtime would start a replica that is assigned to this node. Deleting the record makes the scheduler
+        // place the replica again, and the scheduler waits for the slot.
+        if record.node == local_node {
+            transaction.delete::<ReplicaDesired>(key);
         }
         if view.get::<ExclusiveSlot>(key).is_none_or(|slot| slot.released) {
             let epoch = view.get::<ExclusiveSlot>(key).map_or(0, |slot| slot.epoch);
-            all.put(ExclusiveSlot {
+            transaction.put(ExclusiveSlot {
                 replica: record.id.clone(),
                 owner: ExclusiveSlot::OLD_INCARNATION,
                 epoch,

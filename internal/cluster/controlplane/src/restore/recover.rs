@@ -1,7 +1,8 @@
-//! Recovers a cluster that has permanently lost its quorum: one node continues alone, in a new incarnation.
+//! Recovers a cluster that has permanently lost its quorum: one node continues alone, as a new incarnation (generation)
+//! of the cluster.
 //!
-//! The node's own state is authoritative, including log entries that may never have been committed. Changes that only
-//! the lost nodes had are lost. The replaced state is kept next to the new one.
+//! The node's own state is authoritative, including log entries that may never have been committed. Changes that
+//! reached only the lost nodes are discarded. The replaced state is kept next to the new one.
 
 use std::error::Error;
 use std::fs;
@@ -15,7 +16,7 @@ use jaco_types::{Hostname, Node, UserError};
 
 use super::first_node::{FirstNode, lock};
 use super::new_incarnation::{NewIncarnation, Origin};
-use super::staging::{Replaced, Staging};
+use super::staging::{OldStatePolicy, Staging};
 use crate::encryption::Encryption;
 use crate::error::{ClusterError, RestoreError, Step};
 
@@ -52,18 +53,20 @@ impl Recovery<'_> {
     /// daemon is running. In these cases nothing has changed on disk.
     pub fn run(self, before_change: impl FnOnce()) -> Result<Recovered, UserError> {
         let lock = lock(self.data_dir)?;
-        let none = || ClusterError::Uninitialized;
+        let uninitialized = || ClusterError::Uninitialized;
         let id = load_node_id(self.data_dir).map_err(|error| Step::NodeIdentity.failed(error))?;
-        let id = id.ok_or_else(none)?;
-        let current = NodeDirectory::open(self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
-        let installed = current.load().map_err(|error| Step::ReadCertificate.failed(error))?.ok_or_else(none)?;
+        let id = id.ok_or_else(uninitialized)?;
+        let current_directory =
+            NodeDirectory::open(self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
+        let installed =
+            current_directory.load().map_err(|error| Step::ReadCertificate.failed(error))?.ok_or_else(uninitialized)?;
         let state = read_state(self.data_dir, id).map_err(|error| Step::NodeState.failed(error))?;
-        let state = state.ok_or_else(none)?;
+        let state = state.ok_or_else(uninitialized)?;
         let view = state.machine.view();
-        let cluster = view.cluster().ok_or_else(none)?;
+        let cluster = view.cluster().ok_or_else(uninitialized)?;
         let node = view.get::<Node>(&id.to_string()).ok_or(RestoreError::NodeRemoved)?;
-        let seal_key = current.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
-        let keys = Encryption::new(id, seal_key).keyring(&view)?;
+        let encryption_key = current_directory.encryption_key().map_err(|error| Step::EncryptionKey.failed(error))?;
+        let data_keys = Encryption::new(id, encryption_key).keyring(&view)?;
         let has_old_data = has_reverted_data(self.data_dir, id, &view).map_err(|error| {
             // The cause explains what to do about a corrupt file.
             let cause = error.source().map(ToString::to_string).unwrap_or_default();
@@ -71,14 +74,14 @@ impl Recovery<'_> {
         })?;
 
         before_change();
-        let failed = |error: io::Error| Step::StageIncarnation.failed(error);
-        let staging = Staging::begin(&lock, Replaced::Keep).map_err(failed)?;
-        copy_directory(current.path(), &staging.path().join("node")).map_err(failed)?;
+        let staging_error = |error: io::Error| Step::StageIncarnation.failed(error);
+        let staging = Staging::begin(&lock, OldStatePolicy::Keep).map_err(staging_error)?;
+        copy_directory(current_directory.path(), &staging.path().join("node")).map_err(staging_error)?;
         let directory = NodeDirectory::open(staging.path()).map_err(|error| Step::NodeDirectory.failed(error))?;
-        let first = FirstNode {
+        let first_node = FirstNode {
             directory: &directory,
             key: &installed.key,
-            keys: &keys,
+            data_keys: &data_keys,
             incarnation: NewIncarnation {
                 feature_level: self.feature_level,
                 origin: if has_old_data { Origin::NodeWithOldData } else { Origin::Node },
@@ -89,8 +92,8 @@ impl Recovery<'_> {
                 repository: None,
             },
         };
-        first.build(staging.path(), state.machine)?;
-        staging.commit().map_err(|error| Step::PlaceRecovered.failed(error))?;
+        first_node.build(staging.path(), state.machine)?;
+        staging.commit().map_err(|error| Step::InstallRecoveredState.failed(error))?;
         let old_nodes = view.list::<Node>().filter(|old| old.id != id);
         Ok(Recovered {
             cluster_id: cluster.cluster_id.clone(),

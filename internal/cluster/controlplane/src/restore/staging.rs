@@ -14,23 +14,23 @@ use std::path::{Path, PathBuf};
 use jaco_consensus::data_dir::DataDirLock;
 use jaco_fs::{Owner, if_present, sync_directory};
 
-const PART: &str = "new-life.part";
-const COMMITTED: &str = "new-life";
+const STAGING_DIR: &str = "new-life.part";
+const COMMITTED_DIR: &str = "new-life";
 /// Subdirectory of the new state that receives the old state, if it is to be kept.
-const KEPT: &str = "kept";
+const KEPT_DIR: &str = "kept";
 /// Subdirectory of the new state that receives the old state, if it is to be deleted.
-const DISCARDED: &str = "discarded";
-const BACKUP: &str = "before-recover";
-/// The parts of a state. The node's own files move first, because they make the daemon treat the machine as a cluster
-/// member.
-const PARTS: [&str; 4] = ["node", "raft", "blobs", IMAGES];
-/// The image store is content-addressed, so old files can be merged with the new ones. They may be the last copies of
-/// built images.
-const IMAGES: &str = "images";
+const DISCARDED_DIR: &str = "discarded";
+const BACKUP_PREFIX: &str = "before-recover";
+/// The subdirectories that make up a state. The node's own files move first, because they make the daemon treat the
+/// machine as a cluster member.
+const STATE_DIRS: [&str; 4] = ["node", "raft", "blobs", IMAGES_DIR];
+/// The image store. It is content-addressed, so its old files can be merged with the new ones. The old files may be the
+/// last copies of built images.
+const IMAGES_DIR: &str = "images";
 
 /// What happens to the old state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replaced {
+pub(super) enum OldStatePolicy {
     /// Keep it next to the new state.
     Keep,
     /// Delete it, because it contained no cluster.
@@ -49,9 +49,9 @@ impl<'a> Staging<'a> {
     ///
     /// # Errors
     /// I/O or permission errors.
-    pub(super) fn begin(lock: &'a DataDirLock, replaced: Replaced) -> io::Result<Staging<'a>> {
+    pub(super) fn begin(lock: &'a DataDirLock, old_state_policy: OldStatePolicy) -> io::Result<Staging<'a>> {
         Staging::finish(lock)?;
-        let path = lock.path().join(PART);
+        let path = lock.path().join(STAGING_DIR);
         if_present(fs::remove_dir_all(&path))?;
         let owner = Owner::of(lock.path())?;
         let create_dir = |path: &Path| {
@@ -60,8 +60,8 @@ impl<'a> Staging<'a> {
         };
         create_dir(&path)?;
         let staging = Staging { lock, path };
-        if replaced == Replaced::Keep {
-            create_dir(&staging.path.join(KEPT))?;
+        if old_state_policy == OldStatePolicy::Keep {
+            create_dir(&staging.path.join(KEPT_DIR))?;
         }
         Ok(staging)
     }
@@ -78,11 +78,11 @@ impl<'a> Staging<'a> {
     /// I/O or permission errors.
     pub(super) fn commit(self) -> io::Result<()> {
         let data_dir = self.lock.path();
-        if self.path.join(IMAGES).try_exists()? && data_dir.join(IMAGES).try_exists()? {
-            link_missing(&data_dir.join(IMAGES), &self.path.join(IMAGES))?;
+        if self.path.join(IMAGES_DIR).try_exists()? && data_dir.join(IMAGES_DIR).try_exists()? {
+            link_missing(&data_dir.join(IMAGES_DIR), &self.path.join(IMAGES_DIR))?;
         }
         chown_and_sync(&self.path, Owner::of(data_dir)?)?;
-        fs::rename(&self.path, data_dir.join(COMMITTED))?;
+        fs::rename(&self.path, data_dir.join(COMMITTED_DIR))?;
         sync_directory(data_dir)?;
         Staging::finish(self.lock).map(|_| ())
     }
@@ -94,13 +94,13 @@ impl<'a> Staging<'a> {
     /// I/O or permission errors. The next start retries.
     pub fn finish(lock: &DataDirLock) -> io::Result<bool> {
         let data_dir = lock.path();
-        let committed = data_dir.join(COMMITTED);
+        let committed = data_dir.join(COMMITTED_DIR);
         if !committed.try_exists()? {
             return Ok(false);
         }
-        let kept = committed.join(KEPT);
-        let aside = if kept.try_exists()? { kept.clone() } else { committed.join(DISCARDED) };
-        for part in PARTS {
+        let kept = committed.join(KEPT_DIR);
+        let old_state_dir = if kept.try_exists()? { kept.clone() } else { committed.join(DISCARDED_DIR) };
+        for part in STATE_DIRS {
             let new = committed.join(part);
             let target = data_dir.join(part);
             // A missing part was moved before the process died.
@@ -108,9 +108,9 @@ impl<'a> Staging<'a> {
                 continue;
             }
             if target.try_exists()? {
-                fs::create_dir_all(&aside)?;
-                fs::rename(&target, aside.join(part))?;
-                sync_directory(&aside)?;
+                fs::create_dir_all(&old_state_dir)?;
+                fs::rename(&target, old_state_dir.join(part))?;
+                sync_directory(&old_state_dir)?;
                 sync_directory(data_dir)?;
             }
             fs::rename(&new, &target)?;
@@ -118,7 +118,7 @@ impl<'a> Staging<'a> {
             sync_directory(&committed)?;
         }
         if kept.try_exists()? {
-            fs::rename(&kept, free_name(data_dir)?)?;
+            fs::rename(&kept, unused_backup_path(data_dir)?)?;
             sync_directory(data_dir)?;
         }
         if_present(fs::remove_dir_all(&committed))?;
@@ -134,9 +134,9 @@ impl Drop for Staging<'_> {
     }
 }
 
-fn free_name(data_dir: &Path) -> io::Result<PathBuf> {
+fn unused_backup_path(data_dir: &Path) -> io::Result<PathBuf> {
     for number in 1u32.. {
-        let path = data_dir.join(format!("{BACKUP}-{number}"));
+        let path = data_dir.join(format!("{BACKUP_PREFIX}-{number}"));
         if !path.try_exists()? {
             return Ok(path);
         }

@@ -16,8 +16,8 @@ pub(super) fn rejection_for(
         let text = "a node can open a session only for itself";
         return Some(reject(ErrorCode::PermissionDenied, text.to_owned()));
     }
-    // Checked before the tombstone: a cluster that was restored from a backup has tombstones of nodes that still belong
-    // to the original one.
+    // Checked before the tombstone: a cluster restored from a backup has tombstones for nodes that still belong to the
+    // original cluster.
     if hello.incarnation != cluster.incarnation {
         let text = "this node belongs to an older incarnation of the cluster and must rejoin";
         return Some(reject(ErrorCode::ClusterIncarnationMismatch, text.to_owned()));

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-fn number(text: &str, key: &str) -> Option<u64> {
+fn stat_value(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse().ok())
 }
 
@@ -17,14 +17,17 @@ fn read(root: &Path, file: &str) -> Option<String> {
 pub(super) fn cpu(root: &Path) -> Option<(f64, u64)> {
     let limit = read(root, "cpu.max")?;
     let (quota, period) = limit.trim().split_once(' ')?;
-    Some((quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?, number(&read(root, "cpu.stat")?, "usage_usec")?))
+    Some((
+        quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?,
+        stat_value(&read(root, "cpu.stat")?, "usage_usec")?,
+    ))
 }
 
 /// Returns the memory limit in bytes, and the fraction of it that is in use and not easily reclaimable.
 pub(super) fn memory(root: &Path) -> Option<(u64, f64)> {
     let limit: u64 = read(root, "memory.max")?.trim().parse().ok()?;
     let current: u64 = read(root, "memory.current")?.trim().parse().ok()?;
-    let used = current.saturating_sub(number(&read(root, "memory.stat")?, "inactive_file")?);
+    let used = current.saturating_sub(stat_value(&read(root, "memory.stat")?, "inactive_file")?);
     Some((limit, used as f64 / limit.max(1) as f64))
 }
 

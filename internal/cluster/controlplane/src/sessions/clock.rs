@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jaco_state::Clock;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time since boot, including suspend. All processes on the machine read the same value, so the guard can use a lease's
-/// expiry without conversion.
+/// Time since boot, including suspend. All processes on the machine read the same value, so the guard process, which
+/// stops exclusive replicas, can use a lease's expiry without conversion.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 
@@ -18,7 +18,7 @@ impl Clock for BootClock {
 
     fn monotonic(&self) -> Duration {
         let now = clock_gettime(ClockId::Boottime);
-        let part = |value: i64| u64::try_from(value).unwrap_or_default();
-        Duration::from_secs(part(now.tv_sec)) + Duration::from_nanos(part(now.tv_nsec))
+        let to_unsigned = |value: i64| u64::try_from(value).unwrap_or_default();
+        Duration::from_secs(to_unsigned(now.tv_sec)) + Duration::from_nanos(to_unsigned(now.tv_nsec))
     }
 }

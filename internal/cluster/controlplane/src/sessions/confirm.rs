@@ -23,24 +23,24 @@ impl SessionTable {
         loop {
             tokio::select! {
                 () = context.shutdown.cancelled() => return Ok(()),
-                () = self.inner.arrived.notified() => {}
+                () = self.inner.heartbeat_arrived.notified() => {}
             }
             tokio::time::sleep(BATCH_WINDOW).await;
-            let waiting = std::mem::take(&mut self.state().waiting);
+            let waiting = std::mem::take(&mut self.state().pending);
             if waiting.is_empty() {
                 continue;
             }
-            let confirmed = self.confirm_now().await;
-            self.reply(waiting, confirmed);
+            let confirmed_term = self.confirm_leadership().await;
+            self.reply(waiting, confirmed_term);
         }
     }
 
-    /// Starts a quorum read, and returns the term in which it confirms that this node is the leader.
-    async fn confirm_now(&self) -> Option<u64> {
+    /// Performs a quorum read. Returns the term if the read confirms that this node is the leader.
+    async fn confirm_leadership(&self) -> Option<u64> {
         let term = self.leading_term()?;
         let read = tokio::time::timeout(CONFIRM_TIMEOUT, self.inner.store.linearizable_view()).await;
         read.ok()?.ok()?;
-        // Another leader may have served the read, in which case this node no longer leads in its term.
+        // Another leader may have served the read, so check that this node is still the leader in the same term.
         (self.inner.store.leadership() == Leadership::Leader { term }).then_some(term)
     }
 }

@@ -70,8 +70,12 @@ fn requests() -> Vec<v1::SessionRequest> {
         authorities: Vec::new(),
         demand: None,
     };
-    let quiet = v1::Heartbeat { sequence: 1, ..Default::default() };
-    vec![request(Request::Hello(hello)), request(Request::Heartbeat(heartbeat)), request(Request::Heartbeat(quiet))]
+    let minimal_heartbeat = v1::Heartbeat { sequence: 1, ..Default::default() };
+    vec![
+        request(Request::Hello(hello)),
+        request(Request::Heartbeat(heartbeat)),
+        request(Request::Heartbeat(minimal_heartbeat)),
+    ]
 }
 
 fn responses() -> Vec<v1::SessionResponse> {
@@ -89,11 +93,11 @@ fn responses() -> Vec<v1::SessionResponse> {
 }
 
 /// Concatenates the messages, each prefixed with its length.
-fn framed<M: Message>(messages: &[M]) -> Vec<u8> {
+fn encode_framed<M: Message>(messages: &[M]) -> Vec<u8> {
     messages.iter().flat_map(Message::encode_length_delimited_to_vec).collect()
 }
 
-fn unframed<M: Message + Default>(mut content: &[u8]) -> Vec<M> {
+fn decode_framed<M: Message + Default>(mut content: &[u8]) -> Vec<M> {
     let mut messages = Vec::new();
     while !content.is_empty() {
         messages.push(M::decode_length_delimited(&mut content).unwrap());
@@ -101,22 +105,22 @@ fn unframed<M: Message + Default>(mut content: &[u8]) -> Vec<M> {
     messages
 }
 
-fn golden<M: Message + Default + PartialEq + std::fmt::Debug>(name: &str, messages: &[M]) {
+fn assert_golden<M: Message + Default + PartialEq + std::fmt::Debug>(name: &str, messages: &[M]) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    let sent = framed(messages);
+    let sent = encode_framed(messages);
     if std::env::var_os("JACO_BLESS").is_some() {
         fs::write(&path, &sent).unwrap();
     }
     let content = fs::read(path).unwrap();
     assert_eq!(sent, content, "{name}: today's code sends other bytes");
-    assert_eq!(unframed::<M>(&content), messages, "{name}: today's code reads something else");
+    assert_eq!(decode_framed::<M>(&content), messages, "{name}: today's code reads something else");
 }
 
 #[test]
 fn messages_of_the_first_version_are_read_and_sent() {
-    golden("session-requests-v1.bin", &requests());
-    golden("session-responses-v1.bin", &responses());
+    assert_golden("session-requests-v1.bin", &requests());
+    assert_golden("session-responses-v1.bin", &responses());
     let (request, response) = join();
-    golden("join-request-v1.bin", &[request]);
-    golden("join-response-v1.bin", &[response]);
+    assert_golden("join-request-v1.bin", &[request]);
+    assert_golden("join-response-v1.bin", &[response]);
 }

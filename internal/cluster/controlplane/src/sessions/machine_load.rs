@@ -39,7 +39,7 @@ pub struct HostSampler {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CpuTicks {
     busy: u64,
-    all: u64,
+    total_ticks: u64,
 }
 
 /// A machine's resource usage counters.
@@ -73,24 +73,24 @@ impl HostSampler {
         }
         let busy = match cgroup::cpu(CGROUP_ROOT.as_ref()) {
             Some((cores, micros)) => {
-                CpuTicks { busy: micros, all: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
+                CpuTicks { busy: micros, total_ticks: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
             }
             None => busy(&fs::read_to_string("/proc/stat").ok()?)?,
         };
         let before = last.replace((now, busy))?.1;
-        let (_, memory) = own_memory()?;
-        Some((share(before, busy), memory))
+        let (_, memory) = node_memory()?;
+        Some((utilization(before, busy), memory))
     }
 
     /// Returns the machine's usage counters since boot, and its current memory usage.
     pub fn counters() -> Option<HostCounters> {
         let busy = busy(&fs::read_to_string("/proc/stat").ok()?)?.busy;
-        let (total, share) = memory(&fs::read_to_string("/proc/meminfo").ok()?)?;
-        let (received_bytes, sent_bytes) = network(&fs::read_to_string("/proc/net/dev").ok()?);
+        let (total, utilization) = memory(&fs::read_to_string("/proc/meminfo").ok()?)?;
+        let (received_bytes, sent_bytes) = network_bytes(&fs::read_to_string("/proc/net/dev").ok()?);
         Some(HostCounters {
             // The kernel reports these times in hundredths of a second, regardless of its own tick rate.
             busy: Duration::from_millis(busy.saturating_mul(10)),
-            memory_bytes: (total as f64 * share) as u64,
+            memory_bytes: (total as f64 * utilization) as u64,
             memory_total_bytes: total,
             received_bytes,
             sent_bytes,
@@ -99,13 +99,13 @@ impl HostSampler {
 
     /// Returns the machine's total memory in bytes, and the fraction in use.
     pub fn memory() -> Option<(u64, f64)> {
-        own_memory()
+        node_memory()
     }
 
     /// Returns the machine's CPU capacity in nanocores and its memory in bytes. Unknown values are 0.
     pub fn capacity() -> (u64, u64) {
         let cores = std::thread::available_parallelism().map(std::num::NonZero::get).unwrap_or_default();
-        let total = own_memory().map(|(total, _)| total);
+        let total = node_memory().map(|(total, _)| total);
         (u64::try_from(cores).unwrap_or_default().saturating_mul(1_000_000_000), total.unwrap_or_default())
     }
 }
@@ -122,18 +122,18 @@ fn busy(stat: &str) -> Option<CpuTicks> {
         .map_while(|tick| tick.parse().ok())
         .collect();
     let idle = ticks.get(3)?.saturating_add(ticks.get(4).copied().unwrap_or_default());
-    let all = ticks.iter().fold(0_u64, |sum, tick| sum.saturating_add(*tick));
-    Some(CpuTicks { busy: all.saturating_sub(idle), all })
+    let total_ticks = ticks.iter().fold(0_u64, |sum, tick| sum.saturating_add(*tick));
+    Some(CpuTicks { busy: total_ticks.saturating_sub(idle), total_ticks })
 }
 
-fn share(before: CpuTicks, after: CpuTicks) -> f64 {
+fn utilization(before: CpuTicks, after: CpuTicks) -> f64 {
     let busy = after.busy.saturating_sub(before.busy);
-    let all = after.all.saturating_sub(before.all);
+    let total_ticks = after.total_ticks.saturating_sub(before.total_ticks);
     // The differences are small enough for a float to hold them exactly.
-    if all == 0 { 0.0 } else { (busy as f64 / all as f64).clamp(0.0, 1.0) }
+    if total_ticks == 0 { 0.0 } else { (busy as f64 / total_ticks as f64).clamp(0.0, 1.0) }
 }
 
-fn own_memory() -> Option<(u64, f64)> {
+fn node_memory() -> Option<(u64, f64)> {
     cgroup::memory(CGROUP_ROOT.as_ref()).or_else(|| memory(&fs::read_to_string("/proc/meminfo").ok()?))
 }
 
@@ -151,16 +151,16 @@ fn memory(meminfo: &str) -> Option<(u64, f64)> {
 
 /// Returns the bytes received and sent on external interfaces. Container and bridge interfaces would count the same
 /// bytes twice.
-fn network(dev: &str) -> (u64, u64) {
+fn network_bytes(net_dev: &str) -> (u64, u64) {
     const INTERNAL_PREFIXES: [&str; 9] = ["lo", "veth", "br-", "docker", "virbr", "cni", "jaco", "tun", "tap"];
-    let counted = dev.lines().filter_map(|line| {
+    let external = net_dev.lines().filter_map(|line| {
         let (name, counters) = line.split_once(':')?;
         let counters: Vec<u64> = counters.split_whitespace().map_while(|count| count.parse().ok()).collect();
         let is_internal = INTERNAL_PREFIXES.iter().any(|prefix| name.trim().starts_with(prefix));
         // Received bytes come first; sent bytes follow the eight receive counters.
         (!is_internal).then_some((*counters.first()?, *counters.get(8)?))
     });
-    counted.fold((0, 0), |(received, sent), (more_received, more_sent)| {
+    external.fold((0, 0), |(received, sent), (more_received, more_sent)| {
         (received.saturating_add(more_received), sent.saturating_add(more_sent))
     })
 }

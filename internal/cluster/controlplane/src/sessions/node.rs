@@ -1,7 +1,9 @@
-//! Maintains this node's session with the leader: sends heartbeats and receives leases.
+//! Maintains this node's session with the leader: sends heartbeats and receives leases, which are time-limited
+//! permissions to run exclusive replicas.
 //!
-//! Invariant: this node considers itself removed only when a leader with a quorum, in the same cluster incarnation,
-//! reports so in a session. Any other node may have stale cluster state, or state that was restored from a backup.
+//! Invariant: this node considers itself removed only when a leader with a quorum reports the removal in a session.
+//! That leader must be in this node's cluster incarnation, which changes with each restore or recovery. Any other node
+//! may have stale cluster state, or state that was restored from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,7 +27,7 @@ use super::{SessionTable, delays, request};
 
 /// Maximum number of heartbeats queued for sending. Any more would arrive too late to be useful.
 const MAX_QUEUED_HEARTBEATS: usize = 4;
-/// How often this node checks for a leader while it knows none.
+/// How often this node checks for a leader while the leader is unknown.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A time-limited permission to run exclusive replicas.
@@ -69,7 +71,7 @@ pub struct SessionIdentity {
 /// The measurements that a node reports with each heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct NodeSample {
-    /// Whether the node runs no containers that should not be running there.
+    /// Whether the node has stopped all containers that should not run on it.
     pub reconciled: bool,
     /// CPU utilization, from 0 to 1. Reported once per `node_status_interval`.
     pub cpu: Option<f64>,
@@ -117,7 +119,7 @@ pub trait SessionEvents: Send + Sync + 'static {
 pub struct SessionClient {
     store: Arc<dyn Store>,
     /// Serves this node's own session while it is the leader.
-    own: SessionTable,
+    session_table: SessionTable,
     clock: Arc<dyn Clock>,
     dialer: Arc<dyn SessionDialer>,
     source: Arc<dyn SessionSource>,
@@ -139,27 +141,27 @@ enum SessionEnd {
 
 /// An open session.
 struct OpenSession {
-    with: NodeId,
+    peer_id: NodeId,
     heartbeats: mpsc::Sender<v1::SessionRequest>,
     /// The send time of each heartbeat that is awaiting a response.
-    sent: BTreeMap<u64, Duration>,
+    sent_at: BTreeMap<u64, Duration>,
     sequence: u64,
     acked: u64,
     responded: Instant,
 }
 
 impl SessionClient {
-    /// Creates a client for the node with this store. `own` is the node's own session table.
+    /// Creates a client for the node with this store. `session_table` is the local node's table.
     pub fn new(
         store: Arc<dyn Store>,
-        own: SessionTable,
+        session_table: SessionTable,
         clock: Arc<dyn Clock>,
         dialer: Arc<dyn SessionDialer>,
         source: Arc<dyn SessionSource>,
         events: Arc<dyn SessionEvents>,
     ) -> Self {
         let jitter: Arc<dyn Fn() -> f64 + Send + Sync> = Arc::new(rand::random::<f64>);
-        SessionClient { store, own, clock, dialer, source, events, jitter }
+        SessionClient { store, session_table, clock, dialer, source, events, jitter }
     }
 
     /// Replaces the random jitter, a factor in `0.0..1.0` that scales delays.
@@ -177,19 +179,19 @@ impl SessionClient {
         let (mut lease, mut failures): (Option<Lease>, u32) = (None, 0);
         let mut leaderless_since: Option<Instant> = None;
         let mut attempt = 0;
-        let mut named_leader: Option<(NodeId, String)> = None;
+        let mut leader_hint: Option<(NodeId, String)> = None;
         while !context.shutdown.is_cancelled() {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let leader = self.leader();
             if leader.is_some() {
                 leaderless_since = None;
             }
-            let since = *leaderless_since.get_or_insert(begun);
+            let since = *leaderless_since.get_or_insert(started_at);
             // Raft sends nothing to a node that was removed while it was offline. The node therefore contacts any other
             // node, which names the leader, and the leader reports the removal.
-            let any_other =
-                || (begun.duration_since(since) > UNREACHABLE_TIMEOUT).then(|| self.any_other_node(attempt)).flatten();
-            let target = named_leader.take().or(leader).or_else(any_other);
+            let fallback_peer =
+                || (started_at.duration_since(since) > UNREACHABLE_TIMEOUT).then(|| self.next_peer(attempt)).flatten();
+            let target = leader_hint.take().or(leader).or_else(fallback_peer);
             attempt = attempt.wrapping_add(1);
             let end = match target {
                 Some((node, address)) => {
@@ -213,16 +215,16 @@ impl SessionClient {
                 }
                 SessionEnd::LeaderChanged => failures = 0,
                 SessionEnd::NotLeader(leader) => {
-                    named_leader = leader;
+                    leader_hint = leader;
                     failures = failures.saturating_add(1);
                 }
                 SessionEnd::Failed(reason) => {
-                    failures = if begun.elapsed() > RECONNECT_PERIOD { 1 } else { failures.saturating_add(1) };
+                    failures = if started_at.elapsed() > RECONNECT_PERIOD { 1 } else { failures.saturating_add(1) };
                     tracing::debug!(reason, failures, "the session with the leader ended");
                 }
             }
-            let wait = delays::until_session(failures, begun.elapsed(), (self.jitter)());
-            let _stopping = tokio::time::timeout(wait, context.shutdown.cancelled()).await;
+            let delay = delays::reconnect_delay(failures, started_at.elapsed(), (self.jitter)());
+            let _stopping = tokio::time::timeout(delay, context.shutdown.cancelled()).await;
         }
         Ok(())
     }
@@ -230,7 +232,7 @@ impl SessionClient {
     /// Returns the leader and its address. The address is empty if this node is the leader.
     fn leader(&self) -> Option<(NodeId, String)> {
         match self.store.leadership() {
-            Leadership::Leader { .. } => Some((self.own.own(), String::new())),
+            Leadership::Leader { .. } => Some((self.session_table.local_node(), String::new())),
             Leadership::Follower { leader } => {
                 let leader = leader?;
                 let view = self.store.view();
@@ -240,22 +242,22 @@ impl SessionClient {
     }
 
     /// Returns one of the other known nodes, in round-robin order by `number`.
-    fn any_other_node(&self, number: usize) -> Option<(NodeId, String)> {
+    fn next_peer(&self, number: usize) -> Option<(NodeId, String)> {
         let view = self.store.view();
-        let own = self.own.own();
-        let others = view.list::<Node>().filter(|node| node.id != own && !node.cluster_address.is_empty());
-        let others: Vec<_> = others.map(|node| (node.id, node.cluster_address.clone())).collect();
-        others.get(number.checked_rem(others.len())?).cloned()
+        let local_node = self.session_table.local_node();
+        let peers = view.list::<Node>().filter(|node| node.id != local_node && !node.cluster_address.is_empty());
+        let peers: Vec<_> = peers.map(|node| (node.id, node.cluster_address.clone())).collect();
+        peers.get(number.checked_rem(peers.len())?).cloned()
     }
 
-    async fn session(&self, with: NodeId, address: &str, lease: &mut Option<Lease>) -> SessionEnd {
+    async fn session(&self, peer_id: NodeId, address: &str, lease: &mut Option<Lease>) -> SessionEnd {
         let (heartbeats, mut queue) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
         let messages: SessionStream<_> = Box::pin(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
         if heartbeats.try_send(request(Request::Hello(self.hello()))).is_err() {
             return SessionEnd::Failed("cannot queue the hello message".to_owned());
         }
         let opening = async {
-            let mut responses = self.open(with, address, messages).await?;
+            let mut responses = self.open(peer_id, address, messages).await?;
             let welcome = responses.next().await;
             Ok::<_, DialError>((responses, welcome))
         };
@@ -266,8 +268,14 @@ impl SessionClient {
                 return SessionEnd::Failed("timed out waiting for the leader to open the session".to_owned());
             }
         };
-        let mut open =
-            OpenSession { with, heartbeats, sent: BTreeMap::new(), sequence: 0, acked: 0, responded: Instant::now() };
+        let mut open = OpenSession {
+            peer_id,
+            heartbeats,
+            sent_at: BTreeMap::new(),
+            sequence: 0,
+            acked: 0,
+            responded: Instant::now(),
+        };
         if let Some(end) = self.handle_message(&mut open, welcome, lease) {
             return end;
         }
@@ -276,14 +284,14 @@ impl SessionClient {
 
     async fn open(
         &self,
-        with: NodeId,
+        peer_id: NodeId,
         address: &str,
         messages: SessionStream<v1::SessionRequest>,
     ) -> Result<SessionStream<Result<v1::SessionResponse, DialError>>, DialError> {
-        if with == self.own.own() {
-            return Ok(Box::pin(self.own.serve(with, messages).map(Ok)));
+        if peer_id == self.session_table.local_node() {
+            return Ok(Box::pin(self.session_table.serve(peer_id, messages).map(Ok)));
         }
-        self.dialer.open(with, address, messages).await
+        self.dialer.open(peer_id, address, messages).await
     }
 
     /// Sends heartbeats and handles responses until the session ends.
@@ -307,13 +315,13 @@ impl SessionClient {
                     return SessionEnd::Failed("the leader is not responding".to_owned());
                 }
                 () = tokio::time::sleep_until(next) => {
-                    if self.leader().is_some_and(|(leader, _)| leader != open.with) {
+                    if self.leader().is_some_and(|(leader, _)| leader != open.peer_id) {
                         return SessionEnd::LeaderChanged;
                     }
                     if let Some(end) = self.send(&mut open, *lease) {
                         return end;
                     }
-                    next = Instant::now() + delays::until_heartbeat(self.clock.now_ms());
+                    next = Instant::now() + delays::heartbeat_delay(self.clock.now_ms());
                 }
             }
         }
@@ -325,7 +333,7 @@ impl SessionClient {
         open.sequence += 1;
         // Read the clock before sending, so that the lease expires too early rather than too late.
         let now = self.clock.monotonic();
-        open.sent.insert(open.sequence, now);
+        open.sent_at.insert(open.sequence, now);
         let heartbeat = v1::Heartbeat {
             sequence: open.sequence,
             now_ms: self.clock.now_ms(),
@@ -351,21 +359,22 @@ impl SessionClient {
     fn handle_message(
         &self,
         open: &mut OpenSession,
-        answer: Option<Result<v1::SessionResponse, DialError>>,
+        incoming: Option<Result<v1::SessionResponse, DialError>>,
         lease: &mut Option<Lease>,
     ) -> Option<SessionEnd> {
-        let message = match answer {
+        let message = match incoming {
             None => return Some(SessionEnd::Failed("the session was closed".to_owned())),
             Some(Err(DialError(reason))) => return Some(SessionEnd::Failed(reason)),
             Some(Ok(response)) => response.message,
         };
         open.responded = Instant::now();
         match message {
-            Some(Response::Answer(answer)) => self.responded(open, &answer, lease),
+            Some(Response::Answer(incoming)) => self.responded(open, &incoming, lease),
             // `None` is a message type from a newer version.
             Some(Response::Welcome(_)) | None => {}
             Some(Response::NotLeader(peer)) => {
-                let leader = peer.leader.map(NodeId).filter(|leader| *leader != open.with && !peer.address.is_empty());
+                let leader =
+                    peer.leader.map(NodeId).filter(|leader| *leader != open.peer_id && !peer.address.is_empty());
                 return Some(SessionEnd::NotLeader(leader.map(|leader| (leader, peer.address))));
             }
             Some(Response::Refused(rejection)) if self.is_removal(&rejection) => return Some(SessionEnd::Removed),
@@ -386,14 +395,14 @@ impl SessionClient {
     }
 
     fn responded(&self, open: &mut OpenSession, response: &v1::HeartbeatAnswer, lease: &mut Option<Lease>) {
-        let Some(sent) = open.sent.get(&response.sequence).copied() else { return };
-        open.sent.retain(|sequence, _| *sequence > response.sequence);
+        let Some(sent_at) = open.sent_at.get(&response.sequence).copied() else { return };
+        open.sent_at.retain(|sequence, _| *sequence > response.sequence);
         open.acked = open.acked.max(response.sequence);
         self.events.confirmed();
         if response.lease_ms == 0 {
             return;
         }
-        let until = sent.saturating_add(Duration::from_millis(response.lease_ms));
+        let until = sent_at.saturating_add(Duration::from_millis(response.lease_ms));
         if lease.is_none_or(|lease| lease.until < until) {
             let new = Lease { until, stop_within: Duration::from_millis(response.stop_ms) };
             *lease = Some(new);
@@ -404,7 +413,7 @@ impl SessionClient {
     fn hello(&self) -> v1::SessionHello {
         let identity = self.source.identity();
         v1::SessionHello {
-            node_id: self.own.own().0,
+            node_id: self.session_table.local_node().0,
             incarnation: identity.incarnation,
             version: identity.version,
             feature_level: identity.feature_level,
@@ -416,7 +425,7 @@ impl SessionClient {
             memory_bytes: identity.memory_bytes,
             generic_resources: identity.generic_resources,
             pressure_interval_ms: super::millis(identity.sample_interval),
-            architecture: jaco_types::own_architecture().to_owned(),
+            architecture: jaco_types::local_architecture().to_owned(),
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),
         }

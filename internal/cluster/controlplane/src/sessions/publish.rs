@@ -22,10 +22,9 @@ pub(crate) const CLOCK_SKEW_CONDITION: &str = jaco_types::CLOCK_SKEW_DETAIL;
 pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
 /// Message of the disk-full condition.
-const DISK_FULL: &str = "the data directory's disk has no space left for the Raft log; free up disk space";
-const DISK_STALLED: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
-/// A disk counts as stalled from the time one write takes this long until several consecutive heartbeats report fast
-/// writes.
+const DISK_FULL_MESSAGE: &str = "the data directory's disk has no space left for the Raft log; free up disk space";
+const DISK_STALLED_MESSAGE: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
+/// A disk counts as stalled once a write takes this long, and until several consecutive heartbeats report fast writes.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 const RECOVERY_THRESHOLD: Duration = Duration::from_secs(1);
 
@@ -34,15 +33,16 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     let key = node.id.to_string();
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term);
-    let newest = |reported: &String, known: &String| if reported.is_empty() { known.clone() } else { reported.clone() };
+    let reported_or_stored =
+        |reported: &String, known: &String| if reported.is_empty() { known.clone() } else { reported.clone() };
     let hello = &report.hello;
     let stores_addresses =
         view.cluster().is_some_and(|cluster| cluster.feature_level >= ClusterMeta::PUBLIC_ADDRESSES_LEVEL);
-    let now = Node {
-        address: newest(&hello.address, &node.address),
-        grpc_address: newest(&hello.grpc_address, &node.grpc_address),
-        cluster_address: newest(&hello.cluster_address, &node.cluster_address),
-        version: newest(&hello.version, &node.version),
+    let updated = Node {
+        address: reported_or_stored(&hello.address, &node.address),
+        grpc_address: reported_or_stored(&hello.grpc_address, &node.grpc_address),
+        cluster_address: reported_or_stored(&hello.cluster_address, &node.cluster_address),
+        version: reported_or_stored(&hello.version, &node.version),
         public_names: public_names(view, node, hello),
         public_addresses: if stores_addresses { report.public_addresses.clone() } else { BTreeSet::new() },
         allowed_binds: allowed_binds(view, node, hello),
@@ -50,8 +50,8 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
         architecture: architecture(view, hello),
         ..node.clone()
     };
-    if now != *node {
-        transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key)).put(now);
+    if updated != *node {
+        transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key)).put(updated);
     }
     if let Some(known) = view.get::<NodeStatus>(&key) {
         let mut status = known.clone();
@@ -59,15 +59,15 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
         let is_stalled = report.syncs.iter().any(|sync| *sync >= limit)
             && view.cluster().is_some_and(|cluster| cluster.has_conditions());
         let changes = [
-            (CLOCK_SKEW_CONDITION, skew(known, report.clock_offset_ms)),
-            (DISK_FULL_CONDITION, Change::set_if(report.disk_full, DISK_FULL)),
-            (DISK_STALLED_DETAIL, Change::set_if(is_stalled, DISK_STALLED)),
+            (CLOCK_SKEW_CONDITION, clock_skew_change(known, report.clock_offset_ms)),
+            (DISK_FULL_CONDITION, ConditionChange::set_if(report.disk_full, DISK_FULL_MESSAGE)),
+            (DISK_STALLED_DETAIL, ConditionChange::set_if(is_stalled, DISK_STALLED_MESSAGE)),
         ];
         for (condition, change) in changes {
             match change {
-                Change::Set(text) => drop(status.details.insert(condition.to_owned(), text)),
-                Change::Clear => drop(status.details.remove(condition)),
-                Change::Keep => {}
+                ConditionChange::Set(text) => drop(status.details.insert(condition.to_owned(), text)),
+                ConditionChange::Clear => drop(status.details.remove(condition)),
+                ConditionChange::Keep => {}
             }
         }
         if status != *known {
@@ -87,7 +87,8 @@ fn public_names(view: &View, node: &Node, hello: &v1::SessionHello) -> Vec<Publi
     names.take(Node::MAX_PUBLIC_NAMES).collect()
 }
 
-/// Returns the host paths that any deployment may bind mount on the node, with the same feature level rule.
+/// Returns the host paths that any deployment may bind mount on the node. They are updated only at a feature level that
+/// stores them.
 fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet<String> {
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ALLOWED_BINDS_LEVEL) {
         return node.allowed_binds.clone();
@@ -95,7 +96,7 @@ fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet
     hello.allowed_binds.iter().take(MAX_ALLOWED_BINDS).cloned().collect()
 }
 
-/// Returns the node's architecture, with the same feature level rule.
+/// Returns the node's architecture, or an empty string below the feature level that stores it.
 fn architecture(view: &View, hello: &v1::SessionHello) -> String {
     let is_stored = view.cluster().is_some_and(|cluster| cluster.pins_images());
     if is_stored { hello.architecture.clone() } else { String::new() }
@@ -115,33 +116,36 @@ fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
 }
 
 /// How a condition in a node's status details changes.
-enum Change {
+enum ConditionChange {
     Keep,
     Set(String),
     Clear,
 }
 
-impl Change {
-    fn set_if(is_present: bool, text: &str) -> Change {
-        if is_present { Change::Set(text.to_owned()) } else { Change::Clear }
+impl ConditionChange {
+    fn set_if(is_present: bool, text: &str) -> ConditionChange {
+        if is_present { ConditionChange::Set(text.to_owned()) } else { ConditionChange::Clear }
     }
 }
 
 /// Returns the change to the clock skew condition. It clears only when the clock is well within the limit, so that a
 /// clock near the limit does not cause constant writes.
-fn skew(status: &NodeStatus, offset_ms: i64) -> Change {
-    let off = offset_ms.unsigned_abs();
+fn clock_skew_change(status: &NodeStatus, offset_ms: i64) -> ConditionChange {
+    let skew_ms = offset_ms.unsigned_abs();
     let limit = super::millis(MAX_CLOCK_SKEW);
     let known = status.details.contains_key(CLOCK_SKEW_CONDITION);
-    if off > limit && !known {
+    if skew_ms > limit && !known {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
         // Use whole seconds: the text is not updated while the condition lasts, so it is only approximate.
-        return Change::Set(format!("its clock is about {} s {direction} the leader's", off.div_ceil(1000)));
+        return ConditionChange::Set(format!(
+            "its clock is about {} s {direction} the leader's",
+            skew_ms.div_ceil(1000)
+        ));
     }
-    if known && off < limit / 2 { Change::Clear } else { Change::Keep }
+    if known && skew_ms < limit / 2 { ConditionChange::Clear } else { ConditionChange::Keep }
 }
 
 /// Returns whether the leader has heard from a node in this term, less than `limit` ago.
 pub(crate) fn is_responsive(sessions: &Sessions, node: jaco_types::NodeId, limit: Duration) -> bool {
-    sessions.unresponsive_for.get(&node).is_some_and(|silence| *silence < limit)
+    sessions.unresponsive_for.get(&node).is_some_and(|unresponsive_for| *unresponsive_for < limit)
 }

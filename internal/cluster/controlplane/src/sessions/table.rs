@@ -43,11 +43,11 @@ pub struct SessionTableOptions {
     /// Reports how long the previous leader has been unresponsive.
     pub predecessor: Arc<dyn Predecessor>,
     /// This node.
-    pub own: NodeId,
+    pub local_node: NodeId,
     /// The clock for leases; [`super::BootClock`] outside tests.
     pub clock: Arc<dyn Clock>,
     /// Lease durations.
-    pub terms: LeaseTerms,
+    pub lease_terms: LeaseTerms,
 }
 
 /// The sessions of this node's term as leader. Cheap to clone; clones share the table.
@@ -59,34 +59,35 @@ pub struct SessionTable {
 pub(super) struct Inner {
     pub(super) store: Arc<dyn Store>,
     predecessor: Arc<dyn Predecessor>,
-    own: NodeId,
+    local_node: NodeId,
     clock: Arc<dyn Clock>,
-    terms: LeaseTerms,
+    lease_terms: LeaseTerms,
     pub(super) state: Mutex<State>,
     /// Notified when a heartbeat is waiting for confirmation.
-    pub(super) arrived: Notify,
-    returns: Notify,
+    pub(super) heartbeat_arrived: Notify,
+    node_recovered: Notify,
 }
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The term in which this node is the leader. A new term resets the fields below, except `waiting` and `sessions`.
+    /// The term in which this node is the leader. A new term resets the fields below, except the pending heartbeats and
+    /// the session counts.
     term: u64,
     /// When this node became the leader in this term, or when it last resumed from a pause, whichever is later.
-    since: Duration,
-    pub(super) elected: Duration,
-    ticked: Option<Duration>,
+    observing_since: Duration,
+    pub(super) elected_at: Duration,
+    last_tick: Option<Duration>,
     reports: BTreeMap<NodeId, NodeReport>,
     pub(super) leased_at: BTreeMap<NodeId, Duration>,
-    pub(super) waiting: Vec<Waiting>,
-    /// Slots that are being taken from nodes, see [`super::lease_holdback`].
+    pub(super) pending: Vec<PendingHeartbeat>,
+    /// Exclusive slots that are being taken from nodes; see [`super::lease_holdback`].
     pub(super) withheld: Vec<Handover>,
     /// Number of open sessions of each node.
     sessions: BTreeMap<NodeId, usize>,
 }
 
 /// A heartbeat that is waiting for a response.
-pub(super) struct Waiting {
+pub(super) struct PendingHeartbeat {
     node: NodeId,
     sequence: u64,
     /// Whether the node appears to receive the leader's responses, and so may be granted a lease.
@@ -104,7 +105,7 @@ pub struct NodeReport {
     pub last_seen: Duration,
     /// How far the node's wall clock is ahead of this node's, in milliseconds.
     pub clock_offset_ms: i64,
-    /// Whether the node runs no containers that should not be running there.
+    /// Whether the node has stopped all containers that should not run on it.
     pub reconciled: bool,
     /// Whether the node's lease had expired when it sent the heartbeat.
     pub lease_lapsed: bool,
@@ -134,22 +135,31 @@ struct Session {
 impl SessionTable {
     /// Creates an empty table.
     pub fn new(options: SessionTableOptions) -> Self {
-        let SessionTableOptions { store, predecessor, own, clock, terms } = options;
+        let SessionTableOptions { store, predecessor, local_node, clock, lease_terms } = options;
         let state = Mutex::default();
-        let arrived = Notify::new();
+        let heartbeat_arrived = Notify::new();
         SessionTable {
-            inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived, returns: Notify::new() }),
+            inner: Arc::new(Inner {
+                store,
+                predecessor,
+                local_node,
+                clock,
+                lease_terms,
+                state,
+                heartbeat_arrived,
+                node_recovered: Notify::new(),
+            }),
         }
     }
 
     /// Returns this node's ID.
-    pub fn own(&self) -> NodeId {
-        self.inner.own
+    pub fn local_node(&self) -> NodeId {
+        self.inner.local_node
     }
 
     /// Resolves when a heartbeat arrives from a node that is recorded as unresponsive.
-    pub(crate) async fn node_returned(&self) {
-        self.inner.returns.notified().await;
+    pub(crate) async fn wait_for_node_recovery(&self) {
+        self.inner.node_recovered.notified().await;
     }
 
     /// Returns the current time on the table's clock.
@@ -169,9 +179,9 @@ impl SessionTable {
         let now = self.now();
         let mut state = self.state();
         if state.term != term {
-            let waiting = std::mem::take(&mut state.waiting);
+            let pending = std::mem::take(&mut state.pending);
             let sessions = std::mem::take(&mut state.sessions);
-            *state = State { term, since: now, elected: now, sessions, waiting, ..State::default() };
+            *state = State { term, observing_since: now, elected_at: now, sessions, pending, ..State::default() };
         }
         Some(term)
     }
@@ -184,17 +194,17 @@ impl SessionTable {
     ) -> SessionStream<v1::SessionResponse> {
         let (responses, receiver) = mpsc::channel(MAX_QUEUED_RESPONSES);
         let table = self.clone();
-        let Some(open_session) = SessionGuard::take(self, node) else {
+        let Some(session_guard) = SessionGuard::acquire(self, node) else {
             let message = format!("the calling node already has {MAX_SESSIONS_PER_NODE} open sessions with this node");
             let rejection = response(Response::Refused(reject(ErrorCode::RequestTooLarge, message)));
             return Box::pin(futures_util::stream::iter([rejection]));
         };
-        let state = (table, messages, receiver, Stage::Begin { node, responses }, open_session);
+        let state = (table, messages, receiver, Stage::Begin { node, responses }, session_guard);
         Box::pin(futures_util::stream::unfold(
             state,
-            |(table, mut messages, mut receiver, stage, open_session)| async move {
+            |(table, mut messages, mut receiver, stage, session_guard)| async move {
                 let (reply, stage) = table.step(stage, &mut messages, &mut receiver).await?;
-                Some((reply, (table, messages, receiver, stage, open_session)))
+                Some((reply, (table, messages, receiver, stage, session_guard)))
             },
         ))
     }
@@ -211,7 +221,7 @@ impl SessionTable {
             Stage::Begin { node, responses } => {
                 let first = tokio::time::timeout(IDLE_TIMEOUT, messages.next()).await.ok()??;
                 let Some(Request::Hello(hello)) = first.message else { return None };
-                return Some(match self.greet(node, &hello) {
+                return Some(match self.handle_hello(node, &hello) {
                     Ok(welcome) => (welcome, Stage::Open(Box::new(Session { node, hello, responses }))),
                     Err(rejection) => (rejection, Stage::Ended),
                 });
@@ -232,7 +242,7 @@ impl SessionTable {
         }
     }
 
-    fn greet(&self, node: NodeId, hello: &v1::SessionHello) -> Result<v1::SessionResponse, v1::SessionResponse> {
+    fn handle_hello(&self, node: NodeId, hello: &v1::SessionHello) -> Result<v1::SessionResponse, v1::SessionResponse> {
         let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
         if let Some(rejection) = rejection_for(&self.inner.store.view(), term, node, hello) {
             return Err(response(Response::Refused(rejection)));
@@ -265,8 +275,8 @@ impl SessionTable {
         let offset = i128::from(heartbeat.now_ms) - i128::from(self.inner.clock.now_ms());
         let offset_ms = i64::try_from(offset).unwrap_or(i64::MAX);
         let mut state = self.state();
-        let before = state.reports.remove(&session.node);
-        let (last_seen, utilization, mut syncs) = before
+        let previous_report = state.reports.remove(&session.node);
+        let (last_seen, utilization, mut syncs) = previous_report
             .map_or((None, None, VecDeque::new()), |report| (Some(report.last_seen), report.utilization, report.syncs));
         syncs.push_back(Duration::from_micros(heartbeat.fsync_us));
         if syncs.len() > MAX_SYNC_SAMPLES {
@@ -279,7 +289,7 @@ impl SessionTable {
         let report = NodeReport {
             hello: session.hello.clone(),
             // A node that has never received a response counts as unresponsive since the start of the term.
-            last_seen: if receives_responses { now } else { last_seen.unwrap_or(state.since) },
+            last_seen: if receives_responses { now } else { last_seen.unwrap_or(state.observing_since) },
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
             lease_lapsed: heartbeat.lease_lapsed,
@@ -300,21 +310,21 @@ impl SessionTable {
         let node = session.node;
         let sequence = heartbeat.sequence;
         let responses = session.responses.clone();
-        state.waiting.push(Waiting { node, sequence, receives_responses, offset_ms, responses });
+        state.pending.push(PendingHeartbeat { node, sequence, receives_responses, offset_ms, responses });
         drop(state);
-        self.inner.arrived.notify_one();
+        self.inner.heartbeat_arrived.notify_one();
         if self.inner.store.view().get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_unresponsive) {
-            self.inner.returns.notify_one();
+            self.inner.node_recovered.notify_one();
         }
         Ok(())
     }
 
-    /// Responds to pending heartbeats. `confirmed` is the term that a quorum has confirmed in the meantime; `None`
-    /// means that this node may no longer be the leader.
-    pub(super) fn reply(&self, waiting: Vec<Waiting>, confirmed: Option<u64>) {
+    /// Responds to pending heartbeats. `confirmed_term` is the term that a quorum has confirmed since they arrived;
+    /// `None` means that this node may no longer be the leader.
+    pub(super) fn reply(&self, pending: Vec<PendingHeartbeat>, confirmed_term: Option<u64>) {
         let view = self.inner.store.view();
-        for waiting in waiting {
-            let message = match confirmed {
+        for pending in pending {
+            let message = match confirmed_term {
                 None => self.not_leader(),
                 Some(term) => {
                     let mut state = self.state();
@@ -322,38 +332,39 @@ impl SessionTable {
                         continue;
                     }
                     let gets_lease =
-                        waiting.receives_responses && !is_withheld(&mut state.withheld, &view, waiting.node);
-                    // Record the lease before responding, so that the table knows about every lease.
+                        pending.receives_responses && !is_withheld(&mut state.withheld, &view, pending.node);
+                    // Record the lease before responding, so that no granted lease is missing from the table.
                     if gets_lease {
-                        state.leased_at.insert(waiting.node, self.now());
+                        state.leased_at.insert(pending.node, self.now());
                     }
                     drop(state);
-                    let terms = &self.inner.terms;
+                    let lease_terms = &self.inner.lease_terms;
                     response(Response::Answer(v1::HeartbeatAnswer {
-                        sequence: waiting.sequence,
-                        lease_ms: if gets_lease { millis(terms.lease) } else { 0 },
-                        stop_ms: millis(terms.grace),
-                        clock_offset_ms: waiting.offset_ms,
+                        sequence: pending.sequence,
+                        lease_ms: if gets_lease { millis(lease_terms.lease) } else { 0 },
+                        stop_ms: millis(lease_terms.grace),
+                        clock_offset_ms: pending.offset_ms,
                     }))
                 }
             };
             // If the queue is full, the node is not reading responses, and a late one would be useless. If it is
             // closed, the session has ended.
-            let _undelivered = waiting.responses.try_send(message);
+            let _undelivered = pending.responses.try_send(message);
         }
     }
 
-    /// Returns the term and how long each node has been unresponsive, for [`jaco_scheduler::authorize`], or `None` on a
-    /// follower. Must be called regularly: a long gap between calls means that this node was paused. Every node's
-    /// timeout then restarts, because the leader could not receive any heartbeats.
+    /// Returns the term and how long each node has been unresponsive, for [`jaco_scheduler::evaluate_liveness`], or
+    /// `None` on a follower. Must be called regularly: a long gap between calls means that this node was paused. Every
+    /// node's timeout then restarts, because the leader could not receive any heartbeats.
     pub fn tick(&self) -> Option<(u64, Sessions)> {
         self.leading_term()?;
         let now = self.now();
         let mut state = self.state();
-        let slept = state.ticked.is_some_and(|ticked| now.saturating_sub(ticked) > 2 * HEARTBEAT_INTERVAL);
-        state.ticked = Some(now);
-        if slept {
-            state.since = now;
+        let was_paused =
+            state.last_tick.is_some_and(|last_tick| now.saturating_sub(last_tick) > 2 * HEARTBEAT_INTERVAL);
+        state.last_tick = Some(now);
+        if was_paused {
+            state.observing_since = now;
         }
         drop(state);
         self.liveness()
@@ -364,16 +375,21 @@ impl SessionTable {
         let term = self.leading_term()?;
         let now = self.now();
         let state = self.state();
-        let since = state.since;
-        let unresponsive_for = |report: &NodeReport| now.saturating_sub(report.last_seen.max(since));
-        let seen_since = state.reports.iter().filter(|(_, report)| report.last_seen >= since);
-        let silent_for = seen_since.map(|(node, report)| (*node, unresponsive_for(report))).collect();
+        let observing_since = state.observing_since;
+        let unresponsive_for = |report: &NodeReport| now.saturating_sub(report.last_seen.max(observing_since));
+        let seen_since = state.reports.iter().filter(|(_, report)| report.last_seen >= observing_since);
+        let unresponsive_durations = seen_since.map(|(node, report)| (*node, unresponsive_for(report))).collect();
         drop(state);
         let predecessor = self.inner.predecessor.since_contact();
         let wall_ms = self.inner.clock.now_ms();
         Some((
             term,
-            Sessions { leading_for: now.saturating_sub(since), unresponsive_for: silent_for, predecessor, wall_ms },
+            Sessions {
+                leading_for: now.saturating_sub(observing_since),
+                unresponsive_for: unresponsive_durations,
+                previous_leader: predecessor,
+                wall_ms,
+            },
         ))
     }
 
@@ -388,17 +404,17 @@ impl SessionTable {
         let capacity = |report: &NodeReport| {
             let nano_cpus = report.hello.nano_cpus;
             let memory = report.hello.memory_bytes;
-            let or_all = |value: u64| if value == 0 { u64::MAX } else { value };
-            Capacity { nano_cpus: or_all(nano_cpus), memory: or_all(memory) }
+            let or_unlimited = |value: u64| if value == 0 { u64::MAX } else { value };
+            Capacity { nano_cpus: or_unlimited(nano_cpus), memory: or_unlimited(memory) }
         };
         Facts {
             now,
             wall_ms,
             capacity: state.reports.iter().map(|(node, report)| (*node, capacity(report))).collect(),
             leases: Some(Leases {
-                elected: state.elected,
+                elected_at: state.elected_at,
                 leased_at: state.leased_at.clone(),
-                terms: self.inner.terms,
+                terms: self.inner.lease_terms,
             }),
         }
     }
@@ -430,9 +446,9 @@ struct SessionGuard {
 }
 
 impl SessionGuard {
-    /// Returns `None` if the node has too many sessions. Otherwise a removed node could exhaust the sessions available
-    /// to all others.
-    fn take(table: &SessionTable, node: NodeId) -> Option<Self> {
+    /// Returns `None` if the node has too many sessions. Without this limit, a removed node could exhaust the sessions
+    /// available to all other nodes.
+    fn acquire(table: &SessionTable, node: NodeId) -> Option<Self> {
         let mut state = table.state();
         let count = state.sessions.entry(node).or_default();
         if *count >= MAX_SESSIONS_PER_NODE {

@@ -27,7 +27,8 @@ fn table() -> (SessionTable, Arc<MemoryStore>, Arc<ManualClock>) {
     let shared: Arc<dyn Store> = store.clone();
     let terms = LeaseTerms::default();
     let predecessor = Arc::new(());
-    let options = SessionTableOptions { store: shared, predecessor, own: OWN, clock: clock.clone(), terms };
+    let options =
+        SessionTableOptions { store: shared, predecessor, local_node: OWN, clock: clock.clone(), lease_terms: terms };
     (SessionTable::new(options), store, clock)
 }
 
@@ -127,7 +128,7 @@ async fn heartbeats_get_a_response_only_after_confirmation() {
     assert_eq!(wire.received(), None);
     assert!(table.facts().leases.unwrap().leased_at.is_empty());
     clock.advance(Duration::from_millis(40));
-    let waiting = std::mem::take(&mut table.state().waiting);
+    let waiting = std::mem::take(&mut table.state().pending);
     table.reply(waiting, Some(TERM));
     assert_eq!(table.facts().leases.unwrap().leased_at, BTreeMap::from([(OTHER, Duration::from_millis(40))]));
     for sequence in [1, 2] {
@@ -136,7 +137,7 @@ async fn heartbeats_get_a_response_only_after_confirmation() {
     }
     wire.send_heartbeat(3, 2).await;
     assert_eq!(wire.received(), None);
-    let waiting = std::mem::take(&mut table.state().waiting);
+    let waiting = std::mem::take(&mut table.state().pending);
     table.reply(waiting, None);
     assert!(matches!(wire.received(), Some(Response::NotLeader(_))), "no majority, no lease");
 }
@@ -149,7 +150,7 @@ async fn a_confirmation_from_another_term_produces_no_response() {
     wire.received();
     wire.send_heartbeat(1, 0).await;
     assert_eq!(wire.received(), None);
-    let waiting = std::mem::take(&mut table.state().waiting);
+    let waiting = std::mem::take(&mut table.state().pending);
     table.reply(waiting, Some(TERM + 1));
     assert_eq!(wire.received(), None);
 }
@@ -165,7 +166,7 @@ async fn a_node_that_receives_no_responses_gets_no_lease_and_is_unresponsive() {
         clock.advance(HEARTBEAT_INTERVAL);
         wire.send_heartbeat(sequence, 0).await;
         wire.received();
-        let waiting = std::mem::take(&mut table.state().waiting);
+        let waiting = std::mem::take(&mut table.state().pending);
         table.reply(waiting, Some(TERM));
         let Some(Response::Answer(reply)) = wire.received() else { panic!("no answer") };
         leases.push(reply.lease_ms > 0);
@@ -217,7 +218,7 @@ async fn a_node_learns_of_its_removal_in_the_middle_of_its_session() {
 #[tokio::test]
 async fn a_node_ahead_of_the_only_voter_gets_no_session() {
     let (table, store, _clock) = table();
-    let ahead = jaco_types::NodeMark { is_ahead: true, ..jaco_types::NodeMark::unmarked(OTHER) };
+    let ahead = jaco_types::NodeMark { is_ahead: true, ..jaco_types::NodeMark::initial(OTHER) };
     store.commit(Transaction::new("test").put(ahead).clone()).unwrap();
     let mut wire = Wire::open(&table);
     wire.send(Request::Hello(hello())).await;

@@ -190,9 +190,9 @@ impl Lab {
         let table = SessionTable::new(SessionTableOptions {
             store: Arc::clone(&shared),
             predecessor: Arc::new(store.clone()),
-            own,
+            local_node: own,
             clock: clock.clone(),
-            terms: LeaseTerms::default(),
+            lease_terms: LeaseTerms::default(),
         });
         let node = node(id);
         let identity = SessionIdentity {

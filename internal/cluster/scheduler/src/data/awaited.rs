@@ -18,17 +18,17 @@ use super::locations::data_locations;
 use super::missing::MissingData;
 use super::ownership::{dependent_deployment, owning_deployment};
 
-/// Returns the copies to mark as awaiting a restore if this state is restored. `saved` lists the volumes that have a
+/// Returns the copies to mark as awaiting a restore if this state is restored. `backed_up` lists the volumes that have a
 /// backup in the repository.
-pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v VolumeCopy> {
+pub fn copies_to_await<'v>(view: &'v View, backed_up: &BTreeSet<String>) -> Vec<&'v VolumeCopy> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Vec::new() };
-    let is_saved = |copy: &&VolumeCopy| {
+    let is_backed_up = |copy: &&VolumeCopy| {
         copy.is_written
             && !copy.is_superseded()
-            && saved.contains(&copy.volume)
+            && backed_up.contains(&copy.volume)
             && !settings.left_out.contains(&copy.name())
     };
-    let is_wanted = |copy: &&VolumeCopy| {
+    let is_needed = |copy: &&VolumeCopy| {
         let Some(spec) = view.active_spec(dependent_deployment(view, copy)) else { return false };
         // A network share outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.is_self_contained_volume(key)) {
@@ -38,10 +38,10 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
             if is_global(service) {
                 return view.version::<Node>(&copy.node.to_string()).is_some();
             }
-            service.reschedule == Reschedule::Always && is_home(view, spec, (name, service), copy)
+            service.reschedule == Reschedule::Always && is_data_location(view, spec, (name, service), copy)
         })
     };
-    view.list::<VolumeCopy>().filter(is_saved).filter(is_wanted).collect()
+    view.list::<VolumeCopy>().filter(is_backed_up).filter(is_needed).collect()
 }
 
 /// Whether a service must wait for a marked copy. A global service stops waiting once each of its nodes has inherited
@@ -51,7 +51,7 @@ pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, cop
         return false;
     };
     if !is_global(service) {
-        return is_home(view, spec, (name, service), copy);
+        return is_data_location(view, spec, (name, service), copy);
     }
     let may_run = |node: &&Node| !node.cordoned && service.node_rules.unmet_by(node).is_none();
     let nodes = Vec::from_iter(view.list::<Node>().filter(may_run));
@@ -67,8 +67,8 @@ pub fn is_per_host(view: &View, copy: &VolumeCopy) -> bool {
 /// Returns the record that replaces a marked copy on a node.
 pub fn replacement_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
     let replacement = VolumeCopy { node, state: CopyState::Valid, ..lost.clone() };
-    let of_host = lost.owner().filter(|owner| owner.index.number().is_none());
-    if let Some((owner, member)) = of_host.zip(view.get::<Node>(&node.to_string())) {
+    let host_owner = lost.owner().filter(|owner| owner.index.number().is_none());
+    if let Some((owner, member)) = host_owner.zip(view.get::<Node>(&node.to_string())) {
         let owner = DataOwner { index: ReplicaIndex::Host(member.hostname.clone()).into(), ..owner.clone() };
         let VolumeCopy { source, kind, .. } =
             VolumeCopy::unnamed(lost.volume.clone(), node, lost.deployment.clone(), owner);
@@ -91,7 +91,7 @@ pub fn has_replacement(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
 /// Returns the nodes on which a service must not start because they may still inherit a host's data, each with the
 /// reason.
 pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> BTreeMap<NodeId, String> {
-    let lost = Vec::from_iter(marked(view, spec, name).filter(|copy| is_per_host(view, copy)));
+    let lost = Vec::from_iter(copies_awaiting_restore(view, spec, name).filter(|copy| is_per_host(view, copy)));
     let reason = |node: &Node| {
         let copy = lost.iter().find(|copy| !has_replacement(view, copy, node.id))?;
         Some((node.id, MissingData::Lost((*copy).clone()).describe(view)))
@@ -101,15 +101,21 @@ pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceNa
 
 /// Returns the reason why a job must not run on any node: it mounts a replica's volume that has not been restored yet.
 pub(crate) fn job_wait_reason(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
-    let is_missed = |copy: &&VolumeCopy| {
+    let is_awaited = |copy: &&VolumeCopy| {
         copy.owner().is_none()
             && !is_per_host(view, copy)
             && spec.services.keys().any(|user| is_awaited_by(view, spec, user, copy))
     };
-    marked(view, spec, name).find(is_missed).map(|copy| MissingData::Lost(copy.clone()).describe(view))
+    copies_awaiting_restore(view, spec, name)
+        .find(is_awaited)
+        .map(|copy| MissingData::Lost(copy.clone()).describe(view))
 }
 
-fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl Iterator<Item = &'v VolumeCopy> {
+fn copies_awaiting_restore<'v>(
+    view: &'v View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+) -> impl Iterator<Item = &'v VolumeCopy> {
     view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() && view.has_data_in(spec, name, &copy.volume))
 }
 
@@ -130,7 +136,7 @@ fn users<'s>(
 
 /// Whether an indexed replica of the service stores its data in this copy. Replicas that were removed by scaling down
 /// do not count.
-fn is_home(
+fn is_data_location(
     view: &View,
     spec: &DeploymentSpec,
     (name, service): (&ServiceName, &ServiceSpec),
@@ -141,8 +147,9 @@ fn is_home(
         return owner.index.number().is_some_and(|number| number < replicas);
     }
     data_mounts(spec, service).any(|mount| {
-        data_locations(view, spec, name, &mount).range(..replicas).any(|(number, home)| {
-            home.node == copy.node && mount.recorded.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy))
+        data_locations(view, spec, name, &mount).range(..replicas).any(|(number, location)| {
+            location.node == copy.node
+                && mount.tracked.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy))
         })
     })
 }

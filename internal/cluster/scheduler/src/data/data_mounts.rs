@@ -18,7 +18,7 @@ pub(crate) type IndexedReplica<'a> = (&'a ServiceName, u32);
 
 /// Data that is tracked in [`VolumeCopy`] records.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Recorded<'a> {
+pub(crate) enum TrackedData<'a> {
     Volume(&'a VolumeName),
     /// A volume whose name contains placeholders, and which therefore expands to one volume per replica or per node.
     PerReplica(&'a VolumeName),
@@ -27,22 +27,22 @@ pub(crate) enum Recorded<'a> {
     Path(&'a str),
 }
 
-impl Recorded<'_> {
+impl TrackedData<'_> {
     /// Returns the [`VolumeCopy::volume`] that identifies a replica's data on a node.
     pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: IndexedReplica<'_>, node: NodeId) -> String {
         match self {
-            Recorded::Volume(key) => spec.engine_volume(key),
-            Recorded::PerReplica(key) => view.expand_on_node(node, &spec.engine_volume(key), spec, replica),
-            Recorded::Path(path) => VolumeCopy::name_of_host_path(&view.expand_on_node(node, path, spec, replica)),
+            TrackedData::Volume(key) => spec.engine_volume(key),
+            TrackedData::PerReplica(key) => view.expand_on_node(node, &spec.engine_volume(key), spec, replica),
+            TrackedData::Path(path) => VolumeCopy::name_of_host_path(&view.expand_on_node(node, path, spec, replica)),
         }
     }
 
     /// Whether the record names can differ between replicas and nodes.
     pub(crate) fn has_placeholders(self) -> bool {
         match self {
-            Recorded::Volume(_) => false,
-            Recorded::PerReplica(_) => true,
-            Recorded::Path(path) => Placeholder::is_in(path),
+            TrackedData::Volume(_) => false,
+            TrackedData::PerReplica(_) => true,
+            TrackedData::Path(path) => Placeholder::is_in(path),
         }
     }
 
@@ -58,20 +58,20 @@ impl Recorded<'_> {
     }
 
     /// Whether the name contains the replica index, so that the data cannot pass to another replica.
-    pub(crate) fn is_numbered(self, spec: &DeploymentSpec) -> bool {
+    pub(crate) fn has_index_placeholder(self, spec: &DeploymentSpec) -> bool {
         match self {
-            Recorded::Volume(_) => false,
-            Recorded::PerReplica(key) => Placeholder::is_numbered(&spec.engine_volume(key)),
-            Recorded::Path(path) => Placeholder::is_numbered(path),
+            TrackedData::Volume(_) => false,
+            TrackedData::PerReplica(key) => Placeholder::varies_by_replica(&spec.engine_volume(key)),
+            TrackedData::Path(path) => Placeholder::varies_by_replica(path),
         }
     }
 
     /// Returns the records of this data for all replicas.
     pub(crate) fn copies<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         match self {
-            Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
-            Recorded::Path(path) => view.copies_of_path(path),
-            Recorded::PerReplica(key) => {
+            TrackedData::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
+            TrackedData::Path(path) => view.copies_of_path(path),
+            TrackedData::PerReplica(key) => {
                 let named = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_none() && !copy.is_host_path());
                 named.filter(|copy| spec.is_volume_of(key, &copy.volume)).collect()
             }
@@ -87,12 +87,12 @@ impl Recorded<'_> {
         node: NodeId,
     ) -> VolumeCopy {
         match self {
-            Recorded::Volume(key) => VolumeCopy::of_spec(spec, key, node),
-            Recorded::PerReplica(key) => {
+            TrackedData::Volume(key) => VolumeCopy::of_spec(spec, key, node),
+            TrackedData::PerReplica(key) => {
                 let name = self.name(view, spec, replica, node);
                 VolumeCopy { volume: name.clone(), source: name, ..VolumeCopy::of_spec(spec, key, node) }
             }
-            Recorded::Path(path) => {
+            TrackedData::Path(path) => {
                 let used =
                     VolumeCopy::of_host_path(&view.expand_on_node(node, path, spec, replica), node, spec.name.clone());
                 VolumeCopy { is_written: false, ..used }
@@ -100,9 +100,9 @@ impl Recorded<'_> {
         }
     }
 
-    /// See [`DeploymentSpec::holds_its_data`].
-    pub(crate) fn holds_its_data(self, spec: &DeploymentSpec) -> bool {
-        matches!(self, Recorded::Volume(key) | Recorded::PerReplica(key) if spec.is_self_contained_volume(key))
+    /// See [`DeploymentSpec::is_self_contained`].
+    pub(crate) fn is_self_contained(self, spec: &DeploymentSpec) -> bool {
+        matches!(self, TrackedData::Volume(key) | TrackedData::PerReplica(key) if spec.is_self_contained_volume(key))
     }
 }
 
@@ -113,38 +113,38 @@ pub(crate) struct DataMount<'a> {
     pub(crate) key: String,
     pub(crate) is_written: bool,
     /// `None` for a socket or a system path, which stores no data.
-    pub(crate) recorded: Option<Recorded<'a>>,
+    pub(crate) tracked: Option<TrackedData<'a>>,
 }
 
 impl<'a> DataMount<'a> {
     pub(crate) fn of_volume(spec: &DeploymentSpec, volume: &'a VolumeName, is_written: bool) -> Self {
         let name = engine_name(spec, volume);
-        let recorded =
-            Some(if Placeholder::is_in(name) { Recorded::PerReplica(volume) } else { Recorded::Volume(volume) });
-        DataMount { key: store_key(name), is_written, recorded }
+        let tracked =
+            Some(if Placeholder::is_in(name) { TrackedData::PerReplica(volume) } else { TrackedData::Volume(volume) });
+        DataMount { key: store_key(name), is_written, tracked }
     }
 
     fn of_path(path: &'a str, is_written: bool) -> Self {
-        let recorded = is_data_path(path).then_some(Recorded::Path(path));
-        DataMount { key: store_key(path), is_written, recorded }
+        let tracked = is_data_path(path).then_some(TrackedData::Path(path));
+        DataMount { key: store_key(path), is_written, tracked }
     }
 
     /// Returns the host path, if it is one that is tracked in records.
     pub(crate) fn path(&self) -> Option<&'a str> {
-        match self.recorded? {
-            Recorded::Path(path) => Some(path),
-            Recorded::Volume(_) | Recorded::PerReplica(_) => None,
+        match self.tracked? {
+            TrackedData::Path(path) => Some(path),
+            TrackedData::Volume(_) | TrackedData::PerReplica(_) => None,
         }
     }
 
     /// Returns the records of the volume or host path.
     pub(crate) fn copies<'v>(&self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
-        self.recorded.map(|data| data.copies(view, spec)).unwrap_or_default()
+        self.tracked.map(|data| data.copies(view, spec)).unwrap_or_default()
     }
 
     /// Whether this is a volume with the same name for all replicas.
     pub(crate) fn is_plain_volume(&self) -> bool {
-        matches!(self.recorded, Some(Recorded::Volume(_)))
+        matches!(self.tracked, Some(TrackedData::Volume(_)))
     }
 }
 
@@ -166,16 +166,16 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
 /// Returns the record that a copy's writers would use on another node, if the volume name contains the hostname and
 /// therefore differs there.
 pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
-    let of_writer = |writer: &Writer| {
+    let via_writer = |writer: &Writer| {
         let spec = view.active_spec(&writer.deployment)?;
         let replica = (&writer.service, writer.number);
         // The service may have been renamed in the meantime.
         let mounts = spec.services.values().flat_map(|service| data_mounts(spec, service));
-        let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
+        let data = mounts.filter_map(|mount| mount.tracked).find(|data| data.is_copy(view, spec, replica, copy))?;
         Some(data.unused_copy(view, spec, replica, node))
     };
-    let of_host = || if copy.awaits_restore() { renamed_for_host(view, copy, node) } else { None };
-    copy.writers.iter().find_map(of_writer).or_else(of_host).filter(|other| other.volume != copy.volume)
+    let via_host = || if copy.awaits_restore() { renamed_for_host(view, copy, node) } else { None };
+    copy.writers.iter().find_map(via_writer).or_else(via_host).filter(|other| other.volume != copy.volume)
 }
 
 /// Like [`renamed_on`], for a copy of a global service, which has no writers.
@@ -185,12 +185,12 @@ fn renamed_for_host(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<Volu
     let new_host = &view.get::<Node>(&node.to_string())?.hostname;
     for (name, service) in spec.services.iter().filter(|(_, service)| is_global(service)) {
         for pattern in service.container.volumes().map(|key| spec.engine_volume(key)) {
-            let filled = |host: &Hostname| {
+            let expand_for = |host: &Hostname| {
                 let index = ReplicaIndex::Host(host.clone());
-                Placeholder::fill(&pattern, |part| part.value_in_name(&spec.name, name, &index, host.as_str()))
+                Placeholder::expand(&pattern, |part| part.value_in_name(&spec.name, name, &index, host.as_str()))
             };
-            if filled(old_host) == copy.volume {
-                return Some(VolumeCopy::new(filled(new_host), node, spec.name.clone(), filled(new_host)));
+            if expand_for(old_host) == copy.volume {
+                return Some(VolumeCopy::new(expand_for(new_host), node, spec.name.clone(), expand_for(new_host)));
             }
         }
     }

@@ -18,7 +18,7 @@ use super::data_mounts::DataMount;
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
 /// Returns the key of a service's own entry. `key` identifies the volume or host path.
-pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
+pub(crate) fn service_entry_key(key: &str, service: &ServiceName) -> String {
     store_key(&format!("{key} of {service}"))
 }
 
@@ -32,27 +32,27 @@ pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<
     // Other deployments may use the same path on other nodes, and unrelated data may match the same placeholders.
     let is_own = |copy: &VolumeCopy, writer: &Writer| {
         let replica = (&writer.service, writer.number);
-        writer.deployment == spec.name && mount.recorded.is_some_and(|data| data.is_copy(view, spec, replica, copy))
+        writer.deployment == spec.name && mount.tracked.is_some_and(|data| data.is_copy(view, spec, replica, copy))
     };
     copies.iter().any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
 }
 
 /// The [`DataNodes`] entries of a mount, by replica index.
 #[derive(Default)]
-pub(crate) struct Remembered {
+pub(crate) struct FallbackNodes {
     pub(crate) own: BTreeMap<u32, NodeId>,
     pub(crate) common: BTreeMap<u32, NodeId>,
 }
 
 /// Returns the [`DataNodes`] entries of a mount. The result is empty once the mount has [`VolumeCopy`] records.
-pub(crate) fn remembered(
+pub(crate) fn fallback_nodes(
     view: &View,
     spec: &DeploymentSpec,
     service: &ServiceName,
     mount: &DataMount<'_>,
-) -> Remembered {
+) -> FallbackNodes {
     let counter = view.get::<RevisionCounter>(spec.name.as_str()).filter(|counter| !counter.data_nodes.is_empty());
-    let Some(counter) = counter.filter(|_| !is_recorded(view, spec, mount)) else { return Remembered::default() };
+    let Some(counter) = counter.filter(|_| !is_recorded(view, spec, mount)) else { return FallbackNodes::default() };
     let entry = |key: &str| counter.data_nodes.get(key).cloned().unwrap_or_default();
-    Remembered { own: entry(&own_key(&mount.key, service)), common: entry(&mount.key) }
+    FallbackNodes { own: entry(&service_entry_key(&mount.key, service)), common: entry(&mount.key) }
 }

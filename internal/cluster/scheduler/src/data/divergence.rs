@@ -5,8 +5,8 @@ use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, Volu
 
 /// Returns the record of `copy` after it is abandoned. `backup_ms` is the time of the backup that replaces it, if any.
 pub(crate) fn diverged(view: &View, copy: &VolumeCopy, backup_ms: Option<u64>) -> VolumeCopy {
-    let has_own_data = copy.is_written && !copy.is_external();
-    if !has_own_data || !view.cluster().is_some_and(ClusterMeta::records_divergence) {
+    let has_local_writes = copy.is_written && !copy.is_external();
+    if !has_local_writes || !view.cluster().is_some_and(ClusterMeta::records_divergence) {
         return copy.superseded();
     }
     let is_down = view.get::<NodeStatus>(&copy.node.to_string()).is_some_and(|status| status.state == NodeState::Down);

@@ -10,7 +10,7 @@ use jaco_types::{
 };
 
 use super::data_mounts::{DataMount, data_mounts};
-use super::precedence::{DataLocation, Ownership, is_listed, stored_locations};
+use super::precedence::{DataLocation, Ownership, is_in_hosts, stored_locations};
 
 /// Returns the data location of each replica of a service, by replica index.
 pub(crate) fn data_locations(
@@ -23,7 +23,7 @@ pub(crate) fn data_locations(
     for [(first, first_node), (second, second_node)] in exchanges(view, spec, service, mount) {
         data_locations.extend(
             [(first, second_node), (second, first_node)]
-                .map(|(number, node)| (number, DataLocation { node, ownership: Ownership::Own })),
+                .map(|(index, node)| (index, DataLocation { node, ownership: Ownership::Own })),
         );
     }
     data_locations
@@ -40,44 +40,46 @@ pub(crate) fn exchanges(
     name: &ServiceName,
     mount: &DataMount<'_>,
 ) -> Vec<[(u32, NodeId); 2]> {
-    let can_exchange = !mount.recorded.is_some_and(|data| data.is_numbered(spec));
+    let can_exchange = !mount.tracked.is_some_and(|data| data.has_index_placeholder(spec));
     if !can_exchange {
         return Vec::new();
     }
     let Some(service) = spec.services.get(name) else { return Vec::new() };
-    let own =
-        stored_locations(view, spec, name, mount).into_iter().filter(|(_, home)| home.ownership == Ownership::Own);
-    let own = Vec::from_iter(own.map(|(number, home)| (number, home.node)));
-    let wanted = Vec::from_iter(own.iter().copied().filter(|(number, _)| *number < service.replicas));
-    let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
-    let mounts_it = |replica: &&ReplicaDesired| {
-        mount.recorded.is_some_and(|data| mounts(view, replica, &data.name(view, spec, (name, 0), replica.node)))
+    let own = stored_locations(view, spec, name, mount)
+        .into_iter()
+        .filter(|(_, location)| location.ownership == Ownership::Own);
+    let own = Vec::from_iter(own.map(|(index, location)| (index, location.node)));
+    let wanted = Vec::from_iter(own.iter().copied().filter(|(index, _)| *index < service.replicas));
+    let replica = |index| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, index).ok()?.as_str());
+    let mounts_data = |replica: &&ReplicaDesired| {
+        mount.tracked.is_some_and(|data| mounts(view, replica, &data.name(view, spec, (name, 0), replica.node)))
     };
-    let is_surplus = |number: u32| number >= service.replicas;
+    let is_surplus = |index: u32| index >= service.replicas;
     let mut partners = own;
-    partners.retain(|(_, node)| is_listed(view, service, *node));
+    partners.retain(|(_, node)| is_in_hosts(view, service, *node));
     let mut taken = BTreeSet::from_iter(wanted.iter().map(|(_, node)| *node));
     let mut pairs: Vec<[(u32, NodeId); 2]> = Vec::new();
-    for (number, home) in wanted {
-        if pairs.iter().any(|[_, (partner, _)]| *partner == number) {
+    for (index, location) in wanted {
+        if pairs.iter().any(|[_, (partner, _)]| *partner == index) {
             continue;
         }
-        let runs_on =
-            replica(number).filter(|replica| replica.node != home).filter(mounts_it).map(|writer| writer.node);
+        let running_node =
+            replica(index).filter(|replica| replica.node != location).filter(mounts_data).map(|writer| writer.node);
         let is_in_use = |(other, node): &(u32, NodeId)| {
-            runs_on == Some(*node) && (is_surplus(*other) || replica(*other).is_none_or(|other| other.node == home))
+            running_node == Some(*node)
+                && (is_surplus(*other) || replica(*other).is_none_or(|other| other.node == location))
         };
         let frees_its_host = |(other, node): &(u32, NodeId)| {
             is_surplus(*other) && !taken.contains(node) && replica(*other).is_some_and(|other| other.node == *node)
         };
-        let mut position = runs_on.and_then(|_| partners.iter().position(is_in_use));
-        if position.is_none() && !is_listed(view, service, home) {
+        let mut position = running_node.and_then(|_| partners.iter().position(is_in_use));
+        if position.is_none() && !is_in_hosts(view, service, location) {
             position = partners.iter().position(frees_its_host);
         }
         if let Some(partner) = position.map(|position| partners.remove(position)) {
-            partners.retain(|(other, _)| *other != number);
+            partners.retain(|(other, _)| *other != index);
             taken.insert(partner.1);
-            pairs.push([(number, home), partner]);
+            pairs.push([(index, location), partner]);
         }
     }
     pairs
@@ -90,21 +92,21 @@ pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> boo
         return !copy.writers.is_empty() && copy.is_mounted_by(spec, replica);
     }
     let Some(service) = spec.services.get(&replica.service) else { return false };
-    let volumes = service.container.volumes().map(|key| spec.filled_for(replica, &spec.engine_volume(key)));
-    let paths = service.data_paths().map(|(path, _)| VolumeCopy::name_of_host_path(&spec.filled_for(replica, path)));
+    let volumes = service.container.volumes().map(|key| spec.expand_for(replica, &spec.engine_volume(key)));
+    let paths = service.data_paths().map(|(path, _)| VolumeCopy::name_of_host_path(&spec.expand_for(replica, path)));
     volumes.chain(paths).any(|own| own == volume)
 }
 
 /// Whether a copy contains data that belongs to no replica, such as data left by an earlier version. It must not be
 /// mistaken for the data of replicas that should start empty or on another copy.
 pub(crate) fn is_unassigned(view: &View, copy: &VolumeCopy) -> bool {
-    let mut here = view.on_node::<ReplicaDesired>(copy.node);
+    let mut local_replicas = view.on_node::<ReplicaDesired>(copy.node);
     copy.is_written
         && !copy.is_superseded()
         && !copy.awaits_restore()
         && !copy.is_host_path()
         && copy.writers.is_empty()
-        && !here.any(|replica| mounts(view, replica, &copy.volume))
+        && !local_replicas.any(|replica| mounts(view, replica, &copy.volume))
 }
 
 /// For a copy of a host path or of a volume with placeholders, returns the replicas that could adopt it: the first
@@ -116,13 +118,13 @@ pub(crate) fn writers_without_copy(view: &View, copy: &VolumeCopy) -> BTreeSet<W
             let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
             for mount in data_mounts(spec, service).filter(|mount| mount.is_written && !mount.is_plain_volume()) {
                 let data_locations = data_locations(view, spec, name, &mount);
-                let is_its_data =
-                    |number: &u32| mount.recorded.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy));
-                let first = (0..replicas).filter(|number| !data_locations.contains_key(number)).find(is_its_data);
-                writers.extend(first.map(|number| Writer {
+                let is_replica_data =
+                    |index: &u32| mount.tracked.is_some_and(|data| data.is_copy(view, spec, (name, *index), copy));
+                let first = (0..replicas).filter(|index| !data_locations.contains_key(index)).find(is_replica_data);
+                writers.extend(first.map(|index| Writer {
                     deployment: spec.name.clone(),
                     service: name.clone(),
-                    number,
+                    number: index,
                 }));
             }
         }

@@ -26,10 +26,10 @@ pub fn node_name(view: &View, node: NodeId) -> String {
     let key = node.to_string();
     match (view.get::<Node>(&key), view.get::<Tombstone>(&key)) {
         (Some(member), _) => member.hostname.to_string(),
-        (None, Some(gone)) if view.list::<Node>().any(|member| member.hostname == gone.hostname) => {
-            format!("{} (removed)", gone.hostname)
+        (None, Some(tombstone)) if view.list::<Node>().any(|member| member.hostname == tombstone.hostname) => {
+            format!("{} (removed)", tombstone.hostname)
         }
-        (None, Some(gone)) => gone.hostname.to_string(),
+        (None, Some(tombstone)) => tombstone.hostname.to_string(),
         (None, None) => key,
     }
 }
@@ -43,7 +43,7 @@ pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
 
 impl MissingData {
     pub(crate) fn describe(&self, view: &View) -> String {
-        let elsewhere = |copy: &VolumeCopy, obstacle: &str| {
+        let describe_misplaced = |copy: &VolumeCopy, obstacle: &str| {
             let name = copy.name();
             let host = node_name(view, copy.node);
             if has_templated_name(view, copy) {
@@ -54,27 +54,27 @@ impl MissingData {
             }
             let has_several =
                 view.copies_of(&copy.volume).any(|other| other.node != copy.node && !other.is_superseded());
-            let which = if has_several { format!(" --node {host}") } else { String::new() };
+            let node_flag = if has_several { format!(" --node {host}") } else { String::new() };
             format!(
-                "volume {name} is on {host}, {obstacle}; move it with `jaco volume move {name} NODE{which}`, or \
-                 abandon it with `jaco volume start-empty {name}{which}`"
+                "volume {name} is on {host}, {obstacle}; move it with `jaco volume move {name} NODE{node_flag}`, or \
+                 abandon it with `jaco volume start-empty {name}{node_flag}`"
             )
         };
         match self {
             MissingData::Lost(copy) => {
                 let host = node_name(view, copy.node);
                 let kind = if copy.is_host_path() { "host path" } else { "volume" };
-                let may_be_saved = !copy.is_external()
+                let may_have_backup = !copy.is_external()
                     && view.preview(&copy.deployment).is_none()
                     && view.count::<BackupSettings>() > 0;
-                let from_backup = if may_be_saved { "run `jaco backup restore --missing`, or " } else { "" };
+                let from_backup = if may_have_backup { "run `jaco backup restore --missing`, or " } else { "" };
                 format!(
                     "{kind} {} was on {host}, which has left the cluster; {from_backup}{}",
                     copy.name(),
                     copy.recovery_options()
                 )
             }
-            MissingData::NotInHosts(copy) => elsewhere(copy, "which is not in the service's `hosts`"),
+            MissingData::NotInHosts(copy) => describe_misplaced(copy, "which is not in the service's `hosts`"),
             MissingData::OnDifferentNode(copy) if copy.is_host_path() => {
                 let path = copy.name();
                 let host = node_name(view, copy.node);
@@ -85,7 +85,9 @@ impl MissingData {
                      {host}`"
                 )
             }
-            MissingData::OnDifferentNode(copy) => elsewhere(copy, "but the replica's other data is on another node"),
+            MissingData::OnDifferentNode(copy) => {
+                describe_misplaced(copy, "but the replica's other data is on another node")
+            }
             MissingData::OnlyOutdated(copy) => format!(
                 "every eligible node has an outdated or diverged copy of volume {}; add a node, or select a copy \
                  with `jaco volume use`; `jaco volume list` shows which copies contain writes that no other copy has",

@@ -10,14 +10,15 @@ use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 /// copy only if the record names no other deployment.
 pub fn owning_deployment<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     let creator = &copy.deployment;
-    let may_mount_it =
-        |name: &&DeploymentName| *name == creator || may_borrow(view, view.active_spec(name), &copy.volume, creator);
-    let named = || copy.writers.iter().map(|writer| &writer.deployment).chain([creator]);
-    let non_previews = || named().filter(|name| view.preview(name).is_none());
+    let may_mount = |name: &&DeploymentName| {
+        *name == creator || may_use_foreign_volume(view, view.active_spec(name), &copy.volume, creator)
+    };
+    let candidates = || copy.writers.iter().map(|writer| &writer.deployment).chain([creator]);
+    let non_previews = || candidates().filter(|name| view.preview(name).is_none());
     non_previews()
-        .find(may_mount_it)
+        .find(may_mount)
         .or_else(|| non_previews().next())
-        .or_else(|| named().find(may_mount_it))
+        .or_else(|| candidates().find(may_mount))
         .unwrap_or(creator)
 }
 
@@ -37,21 +38,26 @@ pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c Deploy
     }
     let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
     let claimant = writers.find(|name| **name != copy.deployment && creates_volume(view, name, &copy.volume))?;
-    (view.preview(claimant).is_none() && is_left_to(view, copy, claimant)).then_some(claimant)
+    (view.preview(claimant).is_none() && is_sole_remaining_writer(view, copy, claimant)).then_some(claimant)
 }
 
 /// Whether the recorded creator of a copy no longer declares the volume, and `name` is the only writing deployment that
 /// still exists.
-pub fn is_left_to(view: &View, copy: &VolumeCopy, name: &DeploymentName) -> bool {
+pub fn is_sole_remaining_writer(view: &View, copy: &VolumeCopy, name: &DeploymentName) -> bool {
     let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
     let has_other_writer = writers.any(|other| other != name && view.active_spec(other).is_some());
     !has_other_writer && !creates_volume(view, &copy.deployment, &copy.volume)
 }
 
 /// Whether the deployment with this spec may use a volume that `creator` created. A deleted deployment has no spec.
-pub fn may_borrow(view: &View, spec: Option<&DeploymentSpec>, volume: &str, creator: &DeploymentName) -> bool {
+pub fn may_use_foreign_volume(
+    view: &View,
+    spec: Option<&DeploymentSpec>,
+    volume: &str,
+    creator: &DeploymentName,
+) -> bool {
     match spec {
-        Some(spec) => spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, volume)),
+        Some(spec) => spec.volumes.iter().any(|(key, declared)| declared.external && spec.is_volume_of(key, volume)),
         // Whether the deleted deployment declared the volume external is unknown, so protect only a creator that still
         // exists.
         None => view.active_spec(creator).is_none(),
@@ -60,7 +66,7 @@ pub fn may_borrow(view: &View, spec: Option<&DeploymentSpec>, volume: &str, crea
 
 /// Whether a spec declares this volume and creates it, rather than using an external volume.
 pub fn spec_creates_volume(spec: &DeploymentSpec, volume: &str) -> bool {
-    spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
+    spec.volumes.iter().any(|(key, declared)| !declared.external && spec.is_volume_of(key, volume))
 }
 
 /// Like [`spec_creates_volume`], for a deployment's active spec.

@@ -24,8 +24,8 @@ use jaco_types::{
     VolumeCopy, Writer, paths_overlap,
 };
 
-use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
-use super::data_nodes::remembered;
+use super::data_mounts::{DataMount, TrackedData, data_mounts, written_keys};
+use super::data_nodes::fallback_nodes;
 
 /// Who owns a candidate copy. Later variants take precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,19 +71,19 @@ pub(crate) struct DataLocation {
 
 /// A node that may store the data of the replica with this index.
 struct Candidate {
-    number: u32,
+    index: u32,
     location: DataLocation,
     /// 0 if there is no record.
     generation: u64,
 }
 
 impl Candidate {
-    fn new(number: u32, node: NodeId, ownership: Ownership) -> Self {
-        Candidate { number, location: DataLocation { node, ownership }, generation: 0 }
+    fn new(index: u32, node: NodeId, ownership: Ownership) -> Self {
+        Candidate { index, location: DataLocation { node, ownership }, generation: 0 }
     }
 
-    fn of_copy(number: u32, copy: &VolumeCopy, ownership: Ownership) -> Self {
-        Candidate { generation: copy.generation, ..Candidate::new(number, copy.node, ownership) }
+    fn of_copy(index: u32, copy: &VolumeCopy, ownership: Ownership) -> Self {
+        Candidate { generation: copy.generation, ..Candidate::new(index, copy.node, ownership) }
     }
 }
 
@@ -95,45 +95,45 @@ pub(super) fn stored_locations(
     mount: &DataMount<'_>,
 ) -> BTreeMap<u32, DataLocation> {
     let service = spec.services.get(name);
-    let mut candidates = of_writers(view, spec, name, mount);
-    let remembered = remembered(view, spec, name, mount);
-    for (ownership, nodes) in [(Ownership::OtherService, remembered.common), (Ownership::Own, remembered.own)] {
-        candidates.extend(nodes.into_iter().map(|(number, node)| Candidate::new(number, node, ownership)));
+    let mut candidates = writer_candidates(view, spec, name, mount);
+    let fallback = fallback_nodes(view, spec, name, mount);
+    for (ownership, nodes) in [(Ownership::OtherService, fallback.common), (Ownership::Own, fallback.own)] {
+        candidates.extend(nodes.into_iter().map(|(index, node)| Candidate::new(index, node, ownership)));
     }
     if candidates.is_empty() {
         let copies = without_owner(view, spec, mount).into_iter();
         candidates.extend(copies.map(|copy| Candidate::of_copy(0, copy, Ownership::Former)));
     }
     if let Some(path) = mount.path()
-        && service.is_some_and(follows_paths)
+        && service.is_some_and(is_bound_by_paths)
     {
         let foreign = foreign_writers(view, spec, (name, path));
         candidates
             .extend(foreign.map(|(writer, node)| Candidate::new(writer.number, node, Ownership::OtherDeployment)));
     }
     candidates.sort_unstable_by_key(|Candidate { location, generation, .. }| {
-        let is_allowed = service.is_none_or(|service| is_listed(view, service, location.node));
+        let is_allowed = service.is_none_or(|service| is_in_hosts(view, service, location.node));
         (location.ownership, is_allowed, *generation, location.node)
     });
     // The map keeps the last candidate for each index.
-    candidates.into_iter().map(|candidate| (candidate.number, candidate.location)).collect()
+    candidates.into_iter().map(|candidate| (candidate.index, candidate.location)).collect()
 }
 
-fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &DataMount<'_>) -> Vec<Candidate> {
+fn writer_candidates(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &DataMount<'_>) -> Vec<Candidate> {
     let candidate = |copy: &VolumeCopy, writer: &Writer| {
         let ownership = Ownership::of(view, spec, name, &mount.key, writer);
         let is_of_replica =
-            |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (name, writer.number), copy);
+            |data: TrackedData<'_>| !data.has_placeholders() || data.is_copy(view, spec, (name, writer.number), copy);
         let is_foreign_path = mount.path().is_some() && ownership == Ownership::OtherDeployment;
         // A host path may move from another deployment together with its service. A reader follows only the current
         // writers.
         let inherits_path = || {
             mount.is_written
-                && still_writing(view, writer, copy).is_none_or(follows_paths)
-                && spec.services.get(name).is_some_and(follows_paths)
+                && writing_service(view, writer, copy).is_none_or(is_bound_by_paths)
+                && spec.services.get(name).is_some_and(is_bound_by_paths)
         };
-        let counts = mount.recorded.is_none_or(is_of_replica) && (!is_foreign_path || inherits_path());
-        counts.then(|| Candidate::of_copy(writer.number, copy, ownership))
+        let is_candidate = mount.tracked.is_none_or(is_of_replica) && (!is_foreign_path || inherits_path());
+        is_candidate.then(|| Candidate::of_copy(writer.number, copy, ownership))
     };
     let copies = mount.copies(view, spec).into_iter();
     let writers = copies.flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer)));
@@ -174,16 +174,17 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
 
 /// Whether a service is co-located with other services that bind-mount its host paths. A service with
 /// `reschedule: always` is not, because that setting declares that all nodes see the same files.
-pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
-    service.placement.is_free() && service.reschedule != Reschedule::Always
+pub(crate) fn is_bound_by_paths(service: &ServiceSpec) -> bool {
+    service.placement.is_automatic() && service.reschedule != Reschedule::Always
 }
 
 /// Returns a writer's service, if its active revision still writes to the path.
-fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
+fn writing_service<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
     let spec = view.active_spec(&writer.deployment)?;
     let service = spec.services.get(&writer.service)?;
-    let is_it = |own: &str| view.expand_on_node(path.node, own, spec, (&writer.service, writer.number)) == path.source;
-    service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
+    let is_same_path =
+        |own: &str| view.expand_on_node(path.node, own, spec, (&writer.service, writer.number)) == path.source;
+    service.data_paths().any(|(own, writes)| writes && is_same_path(own)).then_some(service)
 }
 
 /// Returns the replicas of other deployments that write to a path, or to one of its subdirectories or parents, each
@@ -195,17 +196,17 @@ pub(crate) fn foreign_writers<'v>(
     spec: &'v DeploymentSpec,
     (service, path): (&'v ServiceName, &'v str),
 ) -> impl Iterator<Item = (&'v Writer, NodeId)> {
-    let is_kept = |node: NodeId| {
+    let is_in_service = |node: NodeId| {
         let key = node.to_string();
         view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
     };
     let still_writes =
-        |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
+        |writer: &Writer, path: &VolumeCopy| writing_service(view, writer, path).is_some_and(is_bound_by_paths);
     let overlaps = move |writer: &Writer, copy: &VolumeCopy| {
         paths_overlap(&copy.source, &view.expand_on_node(copy.node, path, spec, (service, writer.number)))
     };
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
-        .filter(move |copy| copy.is_host_path() && is_kept(copy.node))
+        .filter(move |copy| copy.is_host_path() && is_in_service(copy.node))
         .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
         .filter(move |(writer, copy)| {
             writer.deployment != spec.name && overlaps(writer, copy) && still_writes(writer, copy)
@@ -214,7 +215,7 @@ pub(crate) fn foreign_writers<'v>(
 }
 
 /// Whether the service's `hosts` allow a node.
-pub(crate) fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
+pub(crate) fn is_in_hosts(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
     let Placement::Hosts(hosts) = &service.placement else { return true };
     view.get::<Node>(&node.to_string()).is_some_and(|node| hosts.contains(&node.hostname))
 }

@@ -12,12 +12,12 @@ use super::missing::node_name;
 /// right data, so running replicas are left alone.
 pub fn unassigned_copy_warning(view: &View, spec: &DeploymentSpec) -> Option<String> {
     // These services leave copies on many nodes by design.
-    let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
+    let uses_many_nodes = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
-    let held = spec.volumes.keys().filter(|key| spec.is_self_contained_volume(key));
-    let all = held.flat_map(|key| DataMount::of_volume(spec, key, true).copies(view, spec));
-    all.filter(is_on_member).filter(|copy| !copy.writers.is_empty()).find_map(|used| {
-        if spec.services.values().any(|service| roams(service) && spec.mounts_volume(service, &used.volume)) {
+    let self_contained = spec.volumes.keys().filter(|key| spec.is_self_contained_volume(key));
+    let copies = self_contained.flat_map(|key| DataMount::of_volume(spec, key, true).copies(view, spec));
+    copies.filter(is_on_member).filter(|copy| !copy.writers.is_empty()).find_map(|used| {
+        if spec.services.values().any(|service| uses_many_nodes(service) && spec.mounts_volume(service, &used.volume)) {
             return None;
         }
         let other = view.copies_of(&used.volume).filter(is_on_member).find(|copy| is_unassigned(view, copy))?;

@@ -22,8 +22,8 @@ pub(crate) enum ClaimError {
     TlsModeMismatch { domain: String, tls: String, owner: DeploymentName },
     #[error("a route on {domain} would receive requests meant for the cluster dashboard; use a different domain")]
     DashboardDomain { domain: String },
-    #[error("{own} conflicts with {other} of deployment {owner}; sandboxes need a dedicated domain")]
-    SandboxDomain { own: Domain, other: Domain, owner: DeploymentName },
+    #[error("{domain} conflicts with {other} of deployment {owner}; sandboxes need a dedicated domain")]
+    SandboxDomain { domain: Domain, other: Domain, owner: DeploymentName },
     #[error(
         "the `egress` of sandbox template {0} would use the same bridge name as another egress configuration; write \
          the same rules differently, for example by splitting a range in two"
@@ -79,27 +79,27 @@ fn code_of(kind: ClaimKind) -> ErrorCode {
 
 impl From<ClaimError> for UserError {
     fn from(error: ClaimError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         let taken = |kind: ClaimKind, key: &str, owner: &DeploymentName| {
-            coded(code_of(kind)).with("kind", kind.as_str()).with("key", key).with("owner", owner)
+            with_code(code_of(kind)).with("kind", kind.as_str()).with("key", key).with("owner", owner)
         };
         match &error {
             ClaimError::Taken { kind, key, owner } => taken(*kind, key, owner),
             ClaimError::Duplicate { kind, key, deployment, service } => {
                 taken(*kind, key, deployment).with("service", service)
             }
-            ClaimError::ContainerNameWithReplicas(service) => coded(ErrorCode::ValidationFailed)
+            ClaimError::ContainerNameWithReplicas(service) => with_code(ErrorCode::ValidationFailed)
                 .with("service", service)
                 .with("field", format!("services.{service}.container_name")),
             ClaimError::TlsModeMismatch { domain, tls, owner } => {
-                coded(ErrorCode::RouteConflict).with("domain", domain).with("tls", tls).with("owner", owner)
+                with_code(ErrorCode::RouteConflict).with("domain", domain).with("tls", tls).with("owner", owner)
             }
-            ClaimError::DashboardDomain { domain } => coded(ErrorCode::RouteConflict).with("domain", domain),
-            ClaimError::SandboxDomain { own, owner, .. } => {
-                coded(ErrorCode::RouteConflict).with("domain", own).with("owner", owner)
+            ClaimError::DashboardDomain { domain } => with_code(ErrorCode::RouteConflict).with("domain", domain),
+            ClaimError::SandboxDomain { domain: own, owner, .. } => {
+                with_code(ErrorCode::RouteConflict).with("domain", own).with("owner", owner)
             }
-            ClaimError::EgressBridgeCollision(template) => coded(ErrorCode::NameConflict).with("service", template),
-            ClaimError::InvalidDomain(_) => coded(ErrorCode::ValidationFailed),
+            ClaimError::EgressBridgeCollision(template) => with_code(ErrorCode::NameConflict).with("service", template),
+            ClaimError::InvalidDomain(_) => with_code(ErrorCode::ValidationFailed),
         }
     }
 }

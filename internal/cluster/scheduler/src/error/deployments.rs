@@ -34,17 +34,17 @@ pub(crate) enum DeploymentError {
 
 impl From<DeploymentError> for UserError {
     fn from(error: DeploymentError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            DeploymentError::NotFound(name) => coded(ErrorCode::DeploymentNotFound).with("deployment", name),
+            DeploymentError::NotFound(name) => with_code(ErrorCode::DeploymentNotFound).with("deployment", name),
             DeploymentError::NoEarlierRevision { name, .. } => {
-                coded(ErrorCode::NoPreviousRevision).with("deployment", name)
+                with_code(ErrorCode::NoPreviousRevision).with("deployment", name)
             }
             DeploymentError::NoSuchRevision { name, revision } => {
-                coded(ErrorCode::RevisionNotFound).with("deployment", name).with("revision", revision)
+                with_code(ErrorCode::RevisionNotFound).with("deployment", name).with("revision", revision)
             }
-            DeploymentError::NoSuchSecret(name) => coded(ErrorCode::SecretNotFound).with("secret", name),
-            DeploymentError::NoSuchReplica(_) => coded(ErrorCode::ReplicaNotFound),
+            DeploymentError::NoSuchSecret(name) => with_code(ErrorCode::SecretNotFound).with("secret", name),
+            DeploymentError::NoSuchReplica(_) => with_code(ErrorCode::ReplicaNotFound),
         }
     }
 }
@@ -52,7 +52,7 @@ impl From<DeploymentError> for UserError {
 /// Why a service cannot be placed, scaled or stopped as requested.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
-    #[error("service {service:?} not found in deployment {deployment:?}; its services are: {}", listed(known))]
+    #[error("service {service:?} not found in deployment {deployment:?}; its services are: {}", join_names(known))]
     Unknown { deployment: DeploymentName, service: ServiceName, known: Vec<ServiceName> },
     #[error(
         "service {service:?} is pinned to host {host:?}, which is not a member of this cluster; run `jaco cluster \
@@ -89,30 +89,30 @@ pub(crate) enum ServiceError {
     TooManyReplicas { total: u64, limit: u64 },
 }
 
-fn listed(services: &[ServiceName]) -> String {
+fn join_names(services: &[ServiceName]) -> String {
     Vec::from_iter(services.iter().take(MAX_LISTED_SERVICES).map(ServiceName::as_str)).join(", ")
 }
 
 impl From<ServiceError> for UserError {
     fn from(error: ServiceError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            ServiceError::Unknown { service, .. } => coded(ErrorCode::UnknownService).with("service", service),
+            ServiceError::Unknown { service, .. } => with_code(ErrorCode::UnknownService).with("service", service),
             ServiceError::UnknownHost { service, host } => {
-                coded(ErrorCode::UnknownHost).with("service", service).with("host", host).with("field", "hosts")
+                with_code(ErrorCode::UnknownHost).with("service", service).with("host", host).with("field", "hosts")
             }
-            ServiceError::ScalesPreview(_) => coded(ErrorCode::ValidationFailed),
+            ServiceError::ScalesPreview(_) => with_code(ErrorCode::ValidationFailed),
             ServiceError::StopDeletesData { service, .. }
             | ServiceError::ScalesJob(service)
             | ServiceError::ScalesTemplate(service)
             | ServiceError::ScalesAutoscaled(service)
-            | ServiceError::ScalesGlobal(service) => coded(ErrorCode::ValidationFailed).with("service", service),
+            | ServiceError::ScalesGlobal(service) => with_code(ErrorCode::ValidationFailed).with("service", service),
             ServiceError::TooFewHosts { service, .. } => {
-                coded(ErrorCode::ReplicasExceedPinnedHosts).with("service", service)
+                with_code(ErrorCode::ReplicasExceedPinnedHosts).with("service", service)
             }
-            ServiceError::TooManyPeers(service) => coded(ErrorCode::RequestTooLarge).with("service", service),
+            ServiceError::TooManyPeers(service) => with_code(ErrorCode::RequestTooLarge).with("service", service),
             ServiceError::TooManyReplicas { limit, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "replicas")
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "replicas")
             }
         }
     }

@@ -51,13 +51,13 @@ impl HostAccessError {
 
 impl From<HostAccessError> for UserError {
     fn from(error: HostAccessError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            HostAccessError::MissingLabel(service) => coded(ErrorCode::ValidationFailed)
+            HostAccessError::MissingLabel(service) => with_code(ErrorCode::ValidationFailed)
                 .with("service", service)
                 .with("field", format!("services.{service}.labels")),
             HostAccessError::Denied { identity, first, others } => {
-                let denial = coded(ErrorCode::PrivilegeDenied)
+                let denial = with_code(ErrorCode::PrivilegeDenied)
                     .with("service", &first.name)
                     .with("fields", error.joined_fields())
                     .with("identity", identity);

@@ -7,34 +7,39 @@ use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
 /// Why an image cannot be pinned, pushed or removed. `reason` is the registry's response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
-    #[error("cannot resolve image {image:?}, so nothing was applied: {why}")]
-    LookupFailed { service: ServiceName, image: String, why: String },
+    #[error("cannot resolve image {image:?}, so nothing was applied: {reason}")]
+    LookupFailed { service: ServiceName, image: String, reason: String },
     /// Only a warning. `noun` is the user-facing word for the kind of service.
-    #[error("cannot resolve image {image:?}, so {noun} {service:?} stays on {digest:.19}: {why}")]
-    KeepsPinnedDigest { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
+    #[error("cannot resolve image {image:?}, so {noun} {service:?} stays on {digest:.19}: {reason}")]
+    KeepsPinnedDigest { noun: &'static str, service: ServiceName, image: String, digest: String, reason: String },
     /// Only a warning.
     #[error(
         "cannot resolve image {image:?}, so {noun} {service:?} runs the image from its first pull, or each node's \
-         local image if the pull fails: {why}"
+         local image if the pull fails: {reason}"
     )]
-    Unpinned { noun: &'static str, service: ServiceName, image: String, why: String },
+    Unpinned { noun: &'static str, service: ServiceName, image: String, reason: String },
     /// Only a warning.
     #[error(
-        "tag {image} points to a new image, but {service} keeps its current one because {holder} has data: \
-         {hazard}; back up the data, then update the image with `jaco apply --pull`"
+        "tag {image} points to a new image, but {service} keeps its current one because {stateful_service} has data: \
+         {risk}; back up the data, then update the image with `jaco apply --pull`"
     )]
-    HeldBack { service: ServiceName, holder: ServiceName, image: String, hazard: String },
+    HeldBack { service: ServiceName, stateful_service: ServiceName, image: String, risk: String },
     #[error(
-        "the new image of {service} was not applied because the service has data: {hazard}; specify the old version \
+        "the new image of {service} was not applied because the service has data: {risk}; specify the old version \
          in the tag of its base image, or take a backup and apply with `--pull`"
     )]
-    BuiltOnOtherVersion { service: ServiceName, hazard: String },
+    BaseVersionChanged { service: ServiceName, risk: String },
     #[error(
-        "image {image:?} of service {service:?} is built for {}, but {misfit}; build it for that architecture, or \
+        "image {image:?} of service {service:?} is built for {}, but {mismatch}; build it for that architecture, or \
          set `platform` if an emulator is installed",
         joined(built_for)
     )]
-    WrongArchitecture { service: ServiceName, image: String, built_for: BTreeSet<String>, misfit: ArchitectureMismatch },
+    WrongArchitecture {
+        service: ServiceName,
+        image: String,
+        built_for: BTreeSet<String>,
+        mismatch: ArchitectureMismatch,
+    },
     #[error("{0:.80} is not an image name with a tag; tag the image with `docker tag`, and push that name")]
     NoTag(String),
     #[error("{identity} has reached the limit of {limit} pushed tags; remove some with `jaco image remove`")]
@@ -63,24 +68,24 @@ fn joined(architectures: &BTreeSet<String>) -> String {
 
 impl From<ImageError> for UserError {
     fn from(error: ImageError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
             ImageError::LookupFailed { service, image, .. }
             | ImageError::KeepsPinnedDigest { service, image, .. }
             | ImageError::Unpinned { service, image, .. } => {
-                coded(ErrorCode::ImagePullFailed).with("service", service).with("image", image)
+                with_code(ErrorCode::ImagePullFailed).with("service", service).with("image", image)
             }
             ImageError::HeldBack { service, image, .. } | ImageError::WrongArchitecture { service, image, .. } => {
-                coded(ErrorCode::ValidationFailed).with("service", service).with("image", image)
+                with_code(ErrorCode::ValidationFailed).with("service", service).with("image", image)
             }
-            ImageError::BuiltOnOtherVersion { service, .. } => {
-                coded(ErrorCode::ValidationFailed).with("service", service)
+            ImageError::BaseVersionChanged { service, .. } => {
+                with_code(ErrorCode::ValidationFailed).with("service", service)
             }
             ImageError::NoTag(_) | ImageError::NothingToRemove { .. } => {
-                coded(ErrorCode::ValidationFailed).with("field", "image")
+                with_code(ErrorCode::ValidationFailed).with("field", "image")
             }
             ImageError::TooManyTags { limit, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "tags")
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "tags")
             }
         }
     }

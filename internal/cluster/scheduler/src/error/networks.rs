@@ -65,31 +65,33 @@ pub(crate) enum RangeOwner {
 
 impl From<NetworkError> for UserError {
     fn from(error: NetworkError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
             NetworkError::BadFirstCharacter(_) | NetworkError::GlobalInFixedSubnet { .. } => {
-                coded(ErrorCode::ValidationFailed)
+                with_code(ErrorCode::ValidationFailed)
             }
-            NetworkError::Exists(network) => coded(ErrorCode::NameConflict).with("network", network),
-            NetworkError::TooMany { .. } => coded(ErrorCode::RequestTooLarge),
+            NetworkError::Exists(network) => with_code(ErrorCode::NameConflict).with("network", network),
+            NetworkError::TooMany { .. } => with_code(ErrorCode::RequestTooLarge),
             NetworkError::NotFound(network) | NetworkError::NotCreated(network) => {
-                coded(ErrorCode::UnknownNetwork).with("network", network)
+                with_code(ErrorCode::UnknownNetwork).with("network", network)
             }
             NetworkError::InUse { network, user } => {
-                coded(ErrorCode::NameConflict).with("network", network).with("owner", user)
+                with_code(ErrorCode::NameConflict).with("network", network).with("owner", user)
             }
             NetworkError::StaticAddressWithReplicas(service) => {
-                coded(ErrorCode::ValidationFailed).with("service", service)
+                with_code(ErrorCode::ValidationFailed).with("service", service)
             }
             NetworkError::TooManyAliases { limit } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "aliases")
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "aliases")
             }
-            NetworkError::BridgeTaken { scope, .. } => coded(ErrorCode::NameConflict).with("network", &scope.network),
+            NetworkError::BridgeTaken { scope, .. } => {
+                with_code(ErrorCode::NameConflict).with("network", &scope.network)
+            }
             NetworkError::Overlap { network, subnet, .. } => {
-                coded(ErrorCode::NameConflict).with("subnet", subnet).with("network", network)
+                with_code(ErrorCode::NameConflict).with("subnet", subnet).with("network", network)
             }
             NetworkError::FixedSubnetOnSeveralHosts { network, .. } => {
-                coded(ErrorCode::ValidationFailed).with("network", network)
+                with_code(ErrorCode::ValidationFailed).with("network", network)
             }
         }
     }

@@ -28,17 +28,17 @@ pub(crate) enum JoinError {
 
 impl From<JoinError> for UserError {
     fn from(error: JoinError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
             JoinError::AlreadyInitialized { cluster_id, .. } => {
-                coded(ErrorCode::ClusterAlreadyInitialized).with("cluster_id", cluster_id)
+                with_code(ErrorCode::ClusterAlreadyInitialized).with("cluster_id", cluster_id)
             }
-            JoinError::BadClusterName { .. } => coded(ErrorCode::ValidationFailed).with("field", "name"),
-            JoinError::BadLifetime => coded(ErrorCode::ValidationFailed).with("field", "ttl"),
-            JoinError::UnknownToken => coded(ErrorCode::JoinTokenInvalid),
-            JoinError::ExpiredToken => coded(ErrorCode::JoinTokenExpired),
-            JoinError::UsedToken => coded(ErrorCode::JoinTokenConsumed),
-            JoinError::AlreadyMember(hostname) => coded(ErrorCode::NodeAlreadyMember).with("hostname", hostname),
+            JoinError::BadClusterName { .. } => with_code(ErrorCode::ValidationFailed).with("field", "name"),
+            JoinError::BadLifetime => with_code(ErrorCode::ValidationFailed).with("field", "ttl"),
+            JoinError::UnknownToken => with_code(ErrorCode::JoinTokenInvalid),
+            JoinError::ExpiredToken => with_code(ErrorCode::JoinTokenExpired),
+            JoinError::UsedToken => with_code(ErrorCode::JoinTokenConsumed),
+            JoinError::AlreadyMember(hostname) => with_code(ErrorCode::NodeAlreadyMember).with("hostname", hostname),
         }
     }
 }
@@ -60,8 +60,8 @@ pub(crate) enum NodeError {
     LastNode(Hostname),
     #[error("{0} is being removed; it can join again after the removal completes")]
     BeingRemoved(Hostname),
-    #[error("cannot drain {hostname}: {stranded}")]
-    CannotDrain { hostname: Hostname, stranded: UnmovableReplicas },
+    #[error("cannot drain {hostname}: {unmovable}")]
+    CannotDrain { hostname: Hostname, unmovable: UnmovableReplicas },
     #[error(
         "these stopped services have data on {hostname}: {services}; copy the data first, or run `jaco node remove \
          --force`, after which they wait until the data is restored or abandoned"
@@ -88,9 +88,9 @@ impl fmt::Display for UnmovableReplicas {
             reasons.push(format!("no other node is eligible for {without_node}: add a node, or change the placement"));
         }
         if !with_data.is_empty() {
-            let bring = if self.is_alive { "move the data with `jaco volume move`, or " } else { "" };
+            let move_advice = if self.is_alive { "move the data with `jaco volume move`, or " } else { "" };
             reasons.push(format!(
-                "data or `reschedule: never` prevents rescheduling {with_data}: {bring}set `reschedule: always` to \
+                "data or `reschedule: never` prevents rescheduling {with_data}: {move_advice}set `reschedule: always` to \
                  let a replica start elsewhere without its data; after `jaco node remove --force`, a replica waits \
                  for its named volumes"
             ));
@@ -101,18 +101,18 @@ impl fmt::Display for UnmovableReplicas {
 
 impl From<NodeError> for UserError {
     fn from(error: NodeError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            NodeError::NotFound(hostname) => coded(ErrorCode::NodeNotFound).with("hostname", hostname),
-            NodeError::BadLabels { .. } => coded(ErrorCode::ValidationFailed),
+            NodeError::NotFound(hostname) => with_code(ErrorCode::NodeNotFound).with("hostname", hostname),
+            NodeError::BadLabels { .. } => with_code(ErrorCode::ValidationFailed),
             NodeError::LastNode(hostname) | NodeError::BeingRemoved(hostname) => {
-                coded(ErrorCode::Conflict).with("hostname", hostname)
+                with_code(ErrorCode::Conflict).with("hostname", hostname)
             }
-            NodeError::CannotDrain { hostname, stranded } => {
-                coded(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("replicas", &stranded.all)
+            NodeError::CannotDrain { hostname, unmovable } => {
+                with_code(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("replicas", &unmovable.all)
             }
             NodeError::HasStoppedData { hostname, services } => {
-                coded(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("services", services)
+                with_code(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("services", services)
             }
         }
     }

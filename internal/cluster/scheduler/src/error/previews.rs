@@ -18,8 +18,8 @@ pub(crate) enum PreviewError {
     BadTtl { max_ms: u64 },
     #[error("a preview can have at most {limit} {unit}, but this one has {count}")]
     TooLarge { unit: &'static str, limit: usize, count: usize },
-    #[error("a preview of {original} may not use {what}")]
-    NotAllowed { original: DeploymentName, what: Forbidden },
+    #[error("a preview of {original} may not use {resource}")]
+    NotAllowed { original: DeploymentName, resource: Forbidden },
     #[error(
         "a preview may not use the cluster secret {secret}; create a separate secret, and apply {original} with \
          `previews: {{secrets: {{{secret}: OTHER}}}}` in jaco.yaml"
@@ -94,29 +94,29 @@ fn hosts_or_leader(hosts: &[String]) -> String {
 
 impl From<PreviewError> for UserError {
     fn from(error: PreviewError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
-            PreviewError::BadName(_) => coded(ErrorCode::ValidationFailed),
-            PreviewError::NoOriginal(name) => coded(ErrorCode::DeploymentNotFound).with("deployment", name),
-            PreviewError::BadTtl { .. } => coded(ErrorCode::ValidationFailed).with("field", "ttl"),
+            PreviewError::BadName(_) => with_code(ErrorCode::ValidationFailed),
+            PreviewError::NoOriginal(name) => with_code(ErrorCode::DeploymentNotFound).with("deployment", name),
+            PreviewError::BadTtl { .. } => with_code(ErrorCode::ValidationFailed).with("field", "ttl"),
             PreviewError::TooLarge { unit, limit, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit)
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit)
             }
             PreviewError::TooMany { limit, .. } => {
-                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "previews")
+                with_code(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "previews")
             }
-            PreviewError::NotAllowed { .. } => coded(ErrorCode::PermissionDenied),
-            PreviewError::SecretNotReplaced { .. } => coded(ErrorCode::PermissionDenied).with("field", "secrets"),
+            PreviewError::NotAllowed { .. } => with_code(ErrorCode::PermissionDenied),
+            PreviewError::SecretNotReplaced { .. } => with_code(ErrorCode::PermissionDenied).with("field", "secrets"),
             PreviewError::HostAccessDenied { service, fields } => {
-                coded(ErrorCode::PrivilegeDenied).with("service", service).with("fields", fields.join(","))
+                with_code(ErrorCode::PrivilegeDenied).with("service", service).with("fields", fields.join(","))
             }
             PreviewError::BuildsOnHost(service) => {
-                coded(ErrorCode::PrivilegeDenied).with("service", service).with("fields", "build.network")
+                with_code(ErrorCode::PrivilegeDenied).with("service", service).with("fields", "build.network")
             }
             PreviewError::VolumeNeedsHostAccess { .. } => {
-                coded(ErrorCode::PrivilegeDenied).with("fields", "previews.volumes")
+                with_code(ErrorCode::PrivilegeDenied).with("fields", "previews.volumes")
             }
-            PreviewError::DomainTaken(domain) => coded(ErrorCode::RouteConflict).with("domain", domain),
+            PreviewError::DomainTaken(domain) => with_code(ErrorCode::RouteConflict).with("domain", domain),
             PreviewError::OriginalIsPreview(_)
             | PreviewError::NameOfPreview(_)
             | PreviewError::NameReserved { .. }
@@ -124,7 +124,7 @@ impl From<PreviewError> for UserError {
             | PreviewError::ForeignVolume(_)
             | PreviewError::LeftoverVolume(_)
             | PreviewError::CleanupPending { .. }
-            | PreviewError::NoFreeSlot(_) => coded(ErrorCode::Conflict),
+            | PreviewError::NoFreeSlot(_) => with_code(ErrorCode::Conflict),
         }
     }
 }

@@ -23,8 +23,8 @@ pub(crate) enum ScopeViolation {
     ContainerName(String),
     #[error("the route {domain}{path}, which overlaps a domain of another deployment")]
     Route { domain: Domain, path: String },
-    #[error("the image {image:.200}, {objection}")]
-    Image { service: ServiceName, image: String, objection: ImageViolation },
+    #[error("the image {image:.200}, {violation}")]
+    Image { service: ServiceName, image: String, violation: ImageViolation },
     #[error(
         "may not run a node's local copy of {image:.200}; set `pull_policy: always` on service {service}, or have \
          an unscoped identity apply it once"
@@ -58,24 +58,24 @@ pub(crate) enum ImageViolation {
 impl ScopeViolation {
     /// Returns the `permission_denied` error for this requester. This is not a `From` implementation because the
     /// message names the requester's scope.
-    pub(crate) fn to_user_error(&self, by: &Requester) -> UserError {
+    pub(crate) fn to_user_error(&self, requester: &Requester) -> UserError {
         let text = self.to_string();
-        let adds = |field| by.deployments.denied_to_add(&by.identity, field, &text);
-        let does = || by.deployments.denied(&by.identity, &text);
+        let denied_to_add = |field| requester.deployments.denied_to_add(&requester.identity, field, &text);
+        let denied_action = || requester.deployments.denied(&requester.identity, &text);
         match self {
-            ScopeViolation::Secret(_) => adds("secrets"),
-            ScopeViolation::PreviewRules => adds("previews"),
-            ScopeViolation::NameInNetwork { .. } => adds("networks"),
+            ScopeViolation::Secret(_) => denied_to_add("secrets"),
+            ScopeViolation::PreviewRules => denied_to_add("previews"),
+            ScopeViolation::NameInNetwork { .. } => denied_to_add("networks"),
             ScopeViolation::ForeignVolumeName { .. } | ScopeViolation::TakenVolume(_) | ScopeViolation::Bind(_) => {
-                adds("volumes")
+                denied_to_add("volumes")
             }
-            ScopeViolation::ContainerName(_) => adds("container_name"),
-            ScopeViolation::Route { .. } => adds("routes"),
-            ScopeViolation::Image { service, .. } => adds("image").with("service", service),
+            ScopeViolation::ContainerName(_) => denied_to_add("container_name"),
+            ScopeViolation::Route { .. } => denied_to_add("routes"),
+            ScopeViolation::Image { service, .. } => denied_to_add("image").with("service", service),
             ScopeViolation::LocalCopy { service, image } => {
-                does().with("field", "pull_policy").with("service", service).with("image", image)
+                denied_action().with("field", "pull_policy").with("service", service).with("image", image)
             }
-            ScopeViolation::PreviewOf(_) | ScopeViolation::NotAsPreview(_) => does(),
+            ScopeViolation::PreviewOf(_) | ScopeViolation::NotAsPreview(_) => denied_action(),
         }
     }
 }

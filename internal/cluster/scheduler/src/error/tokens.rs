@@ -8,9 +8,9 @@ pub(crate) enum TokenError {
     #[error(
         "{requester:?} may not issue a token {}, because its own token has fewer permissions; issue it through a \
          node's control socket, or with a token that has these permissions",
-        describe(*wanted)
+        describe(*requested)
     )]
-    PrivilegeEscalation { requester: String, wanted: Permissions },
+    PrivilegeEscalation { requester: String, requested: Permissions },
     #[error(
         "a token with --deployment cannot have the admin role or --allow-privileged, because both grant host access \
          and therefore access to every deployment on the host"
@@ -37,15 +37,15 @@ fn describe(permissions: Permissions) -> String {
 
 impl From<TokenError> for UserError {
     fn from(error: TokenError) -> Self {
-        let coded = |code| UserError::new(code, error.to_string());
+        let with_code = |code| UserError::new(code, error.to_string());
         match &error {
             TokenError::PrivilegeEscalation { requester, .. } => {
-                coded(ErrorCode::PermissionDenied).with("identity", requester)
+                with_code(ErrorCode::PermissionDenied).with("identity", requester)
             }
-            TokenError::ScopedWithHostAccess => coded(ErrorCode::ValidationFailed).with("field", "deployments"),
-            TokenError::NamedLikePreview(_) => coded(ErrorCode::Conflict),
-            TokenError::Exists(identity) => coded(ErrorCode::IdentityExists).with("identity", identity),
-            TokenError::NotFound(identity) => coded(ErrorCode::IdentityNotFound).with("identity", identity),
+            TokenError::ScopedWithHostAccess => with_code(ErrorCode::ValidationFailed).with("field", "deployments"),
+            TokenError::NamedLikePreview(_) => with_code(ErrorCode::Conflict),
+            TokenError::Exists(identity) => with_code(ErrorCode::IdentityExists).with("identity", identity),
+            TokenError::NotFound(identity) => with_code(ErrorCode::IdentityNotFound).with("identity", identity),
         }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) enum MoveObstacle {
     #[error("its placement does not allow the destination node; first apply a placement that allows both nodes")]
     Placement,
     #[error("it writes to a host path")]
-    WritesToSystem,
+    WritesSystemPath,
     #[error("a host path that it mounts does not exist on the destination node")]
     MissingPath,
     #[error("it mounts a volume that is external or has driver_opts")]

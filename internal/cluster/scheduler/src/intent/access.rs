@@ -80,23 +80,23 @@ pub fn add_initial_credentials(transaction: &mut Transaction, credentials: Initi
 ///
 /// Errors: `permission_denied` if the token would have more permissions than the requester; `identity_exists`;
 /// `validation_failed` and `version_incompatible` for a scoped token.
-pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) -> Result<Transaction, UserError> {
+pub fn issue_token(view: &View, token: NewToken, now_ms: u64, requester: &Requester) -> Result<Transaction, UserError> {
     let key = token.identity.to_string();
-    let wanted = Permissions { role: token.role, allows_privileged: token.allows_privileged };
-    if !by.permissions.covers(wanted) {
-        return Err(TokenError::PrivilegeEscalation { requester: by.identity.clone(), wanted }.into());
+    let requested = Permissions { role: token.role, allows_privileged: token.allows_privileged };
+    if !requester.permissions.covers(requested) {
+        return Err(TokenError::PrivilegeEscalation { requester: requester.identity.clone(), requested }.into());
     }
-    if wanted.role == Role::Sandbox {
+    if requested.role == Role::Sandbox {
         check_sandboxes_level(view)?;
     }
     if token.deployments.is_limited() {
-        check_scoped(view, wanted)?;
+        check_scoped(view, requested)?;
         check_no_preview_name_clash(view, &token.deployments)?;
     }
-    if view.get::<Token>(&key).is_some_and(|known| known.revoked_at_ms.is_none()) {
+    if view.get::<Token>(&key).is_some_and(|stored| stored.revoked_at_ms.is_none()) {
         return Err(TokenError::Exists(key).into());
     }
-    let mut transaction = Transaction::new(by.identity.as_str());
+    let mut transaction = Transaction::new(requester.identity.as_str());
     transaction.within_quota(Growth::default());
     transaction.check_unchanged::<Token>(key.clone(), view.version::<Token>(&key));
     remove_revoked(view, &mut transaction, &key, now_ms);
@@ -107,9 +107,9 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
 
 /// Rejects a token for previews if a regular deployment is named like one of them. The token matches previews by name,
 /// so it would gain access to that deployment.
-fn check_no_preview_name_clash(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
+fn check_no_preview_name_clash(view: &View, scope: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
-    let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {
+    let Some(name) = names.find(|name| scope.original_of(name).is_some() && view.preview(name).is_none()) else {
         return Ok(());
     };
     Err(TokenError::NamedLikePreview(name.clone()))
@@ -119,8 +119,8 @@ pub(super) fn check_sandboxes_level(view: &View) -> Result<(), MissingFeature> {
     if view.cluster().is_some_and(ClusterMeta::has_sandboxes) { Ok(()) } else { Err(MissingFeature::Sandboxes) }
 }
 
-fn check_scoped(view: &View, wanted: Permissions) -> Result<(), UserError> {
-    if wanted.has_host_access() {
+fn check_scoped(view: &View, requested: Permissions) -> Result<(), UserError> {
+    if requested.has_host_access() {
         return Err(TokenError::ScopedWithHostAccess.into());
     }
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::SCOPED_TOKENS_LEVEL) {
@@ -130,15 +130,15 @@ fn check_scoped(view: &View, wanted: Permissions) -> Result<(), UserError> {
 }
 
 /// Returns the token's scope as an audit event field, if it has one.
-fn scope_audit_field(limit: &DeploymentLimit) -> Option<(&'static str, String)> {
-    limit.is_limited().then(|| ("deployments", limit.to_string()))
+fn scope_audit_field(scope: &DeploymentLimit) -> Option<(&'static str, String)> {
+    scope.is_limited().then(|| ("deployments", scope.to_string()))
 }
 
 /// Deletes tokens that were revoked long ago, except the one that is being reissued. This runs whenever a token is
 /// issued, because nothing else adds tokens.
 fn remove_revoked(view: &View, transaction: &mut Transaction, issued: &str, now_ms: u64) {
-    let kept_ms = u64::try_from(REVOKED_TOKEN_TTL.as_millis()).unwrap_or(u64::MAX);
-    let is_due = |token: &&Token| token.revoked_at_ms.is_some_and(|at| at.saturating_add(kept_ms) <= now_ms);
+    let ttl_ms = u64::try_from(REVOKED_TOKEN_TTL.as_millis()).unwrap_or(u64::MAX);
+    let is_due = |token: &&Token| token.revoked_at_ms.is_some_and(|at| at.saturating_add(ttl_ms) <= now_ms);
     let due = view.list::<Token>().filter(is_due).map(|token| token.identity.as_str());
     for identity in due.filter(|identity| *identity != issued).take(MAX_DELETES_PER_TRANSACTION) {
         // The token may have been reissued since this view.
@@ -165,19 +165,19 @@ fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
 ///
 /// Errors: `identity_not_found`.
 pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Result<(Transaction, u64), UserError> {
-    let Some(known) = view.get::<Token>(identity) else {
+    let Some(stored) = view.get::<Token>(identity) else {
         return Err(TokenError::NotFound(identity.to_owned()).into());
     };
     let mut transaction = Transaction::new(actor);
-    if let Some(revoked_at_ms) = known.revoked_at_ms {
+    if let Some(revoked_at_ms) = stored.revoked_at_ms {
         return Ok((transaction, revoked_at_ms));
     }
     transaction.check_unchanged::<Token>(identity, view.version::<Token>(identity));
     transaction.audit(
         "token_revoke",
-        [("identity", identity.to_owned()), ("allows_privileged", known.allows_privileged.to_string())]
+        [("identity", identity.to_owned()), ("allows_privileged", stored.allows_privileged.to_string())]
             .into_iter()
-            .chain(scope_audit_field(&known.deployments)),
+            .chain(scope_audit_field(&stored.deployments)),
     );
     // The token may have leaked, and the next apply would deploy the images that it pushed.
     let is_deployed = |push: &PushedImage| {
@@ -186,6 +186,6 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
     for push in view.list::<PushedImage>().filter(|push| push.identity == identity && !is_deployed(push)) {
         transaction.delete::<PushedImage>(push.key());
     }
-    transaction.put(Token { revoked_at_ms: Some(now_ms), certificate_keys: BTreeSet::new(), ..known.clone() });
+    transaction.put(Token { revoked_at_ms: Some(now_ms), certificate_keys: BTreeSet::new(), ..stored.clone() });
     Ok((transaction, now_ms))
 }

@@ -28,12 +28,12 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
 /// example under an earlier version.
 pub fn protect_used_paths(view: &View, spec: &mut DeploymentSpec) {
     let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str()) else { return };
-    let was_to_create =
+    let was_creatable =
         |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
     let has_had_writer = |path: &String| {
         let mut copies = view.copies_of(&VolumeCopy::name_of_host_path(path));
         counter.data_nodes.contains_key(&store_key(path))
             || copies.any(|copy| !copy.is_written && !copy.writers.is_empty())
     };
-    spec.paths_to_make.retain(|path| was_to_create(path) || !has_had_writer(path));
+    spec.paths_to_make.retain(|path| was_creatable(path) || !has_had_writer(path));
 }

@@ -9,7 +9,7 @@ use jaco_types::{
     RevisionKind, UserError,
 };
 
-use super::pending::{keep_counts, pending_deployment};
+use super::pending::{keep_replica_counts, pending_deployment};
 use super::{AllowedBinds, authorize_host_access, authorize_scope, claims, growth, host_access, networks, routes};
 use crate::error::ServiceError;
 
@@ -23,7 +23,7 @@ pub struct ApplyRequest {
     /// The compose file as sent.
     pub compose_yaml: String,
     /// The requesting identity and its permissions.
-    pub by: Requester,
+    pub requester: Requester,
     /// The current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The kind of the new revision: an apply, or a change to existing services such as `scale`.
@@ -50,10 +50,10 @@ pub struct Applied {
 /// for a container name that several replicas would share.
 pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> {
     let name = &request.spec.name;
-    let before = view.get::<Deployment>(name.as_str());
+    let existing = view.get::<Deployment>(name.as_str());
     let spec = &with_restarts(view, request);
-    authorize_scope(view, spec, &request.by)?;
-    let admitted = authorize_host_access(spec, &request.by, &AllowedBinds::of(view))?;
+    authorize_scope(view, spec, &request.requester)?;
+    let admitted = authorize_host_access(spec, &request.requester, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
     routes::check_feature_level(view, spec)?;
     super::rollouts::check_spec(view, spec)?;
@@ -64,8 +64,8 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     let highest = counter.map_or(0, |counter| counter.highest);
     let data_nodes = counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default();
     let revision = highest + 1;
-    let previous_revision = before.map(|deployment| deployment.active_revision);
-    let mut transaction = Transaction::new(request.by.identity.as_str());
+    let previous_revision = existing.map(|deployment| deployment.active_revision);
+    let mut transaction = Transaction::new(request.requester.identity.as_str());
     transaction.within_quota(growth::of_apply(view, spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<RevisionCounter>(name.as_str(), view.version::<RevisionCounter>(name.as_str()));
@@ -75,7 +75,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         crate::previews::record_apply(&mut transaction, view, spec, &request.nodes_without_data, request.now_ms)?;
     }
     super::sandboxes::check(&mut transaction, view, spec)?;
-    claims::reconcile(&mut transaction, view, name, &claims::wanted(spec))?;
+    claims::reconcile(&mut transaction, view, name, &claims::desired_claims(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });
     transaction.put(DeploymentRevision {
@@ -84,15 +84,15 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         spec: Arc::clone(spec),
         jaco_yaml: request.jaco_yaml.clone(),
         compose_yaml: request.compose_yaml.clone(),
-        identity: request.by.identity.clone(),
+        identity: request.requester.identity.clone(),
         applied_at_ms: request.now_ms,
         kind: request.kind,
-        limited_binds: !request.by.permissions.has_host_access(),
+        limited_binds: !request.requester.permissions.has_host_access(),
         sealed: None,
     });
-    transaction.put(keep_counts(view, pending_deployment(view, before, spec, revision, request.kind), spec));
+    transaction.put(keep_replica_counts(view, pending_deployment(view, existing, spec, revision, request.kind), spec));
     transaction.audit(request.kind.as_str(), [("deployment", name.to_string()), ("revision", revision.to_string())]);
-    host_access::audit(&mut transaction, name, &request.by, admitted);
+    host_access::audit(&mut transaction, name, &request.requester, admitted);
     Ok(Applied { transaction, revision, previous_revision })
 }
 

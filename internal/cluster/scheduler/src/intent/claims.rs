@@ -11,14 +11,14 @@ use jaco_types::{
 use crate::error::ClaimError;
 
 /// Claims by kind and key, each with its `detail`: the TLS mode of a domain, and otherwise empty.
-pub(super) type Wanted = BTreeMap<(ClaimKind, String), String>;
+pub(super) type DesiredClaims = BTreeMap<(ClaimKind, String), String>;
 
 /// Returns the claims that a spec needs. Both the prefix of a service's replica ids and an explicit `container_name`
 /// are claimed as container names. External volumes are not claimed.
-pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
-    let mut wanted = Wanted::new();
+pub(super) fn desired_claims(spec: &DeploymentSpec) -> DesiredClaims {
+    let mut desired_claims = DesiredClaims::new();
     let mut claim = |kind, key: String| {
-        wanted.insert((kind, key), String::new());
+        desired_claims.insert((kind, key), String::new());
     };
     for (name, service) in &spec.services {
         claim(ClaimKind::ContainerName, format!("{}-{name}", spec.name));
@@ -43,9 +43,9 @@ pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
         claim(ClaimKind::Route, Route::key_of(&route.domain, &route.path));
     }
     for route in &spec.routes {
-        wanted.insert((ClaimKind::Domain, route.domain.as_str().to_owned()), route.tls.as_str().to_owned());
+        desired_claims.insert((ClaimKind::Domain, route.domain.as_str().to_owned()), route.tls.as_str().to_owned());
     }
-    wanted
+    desired_claims
 }
 
 /// Returns the key of a port claim, such as `tcp/8080`.
@@ -62,9 +62,9 @@ pub(super) fn reconcile(
     transaction: &mut Transaction,
     view: &View,
     deployment: &DeploymentName,
-    wanted: &Wanted,
+    desired_claims: &DesiredClaims,
 ) -> Result<(), ClaimError> {
-    for ((kind, key), detail) in wanted {
+    for ((kind, key), detail) in desired_claims {
         match kind {
             ClaimKind::Domain => {
                 check_dashboard_conflict(transaction, view, key, detail)?;
@@ -79,7 +79,7 @@ pub(super) fn reconcile(
             | ClaimKind::FixedSubnet => acquire(transaction, view, deployment, *kind, key)?,
         }
     }
-    release_unwanted(transaction, view, deployment, wanted);
+    release_unwanted(transaction, view, deployment, desired_claims);
     Ok(())
 }
 
@@ -90,12 +90,12 @@ fn acquire(
     kind: ClaimKind,
     key: &str,
 ) -> Result<(), ClaimError> {
-    let stored = Claim::key_of(kind, key);
-    match view.get::<Claim>(&stored) {
+    let claim_key = Claim::key_of(kind, key);
+    match view.get::<Claim>(&claim_key) {
         Some(claim) if claim.owner == *deployment => {}
-        Some(claim) => return Err(taken(kind, key, &claim.owner)),
+        Some(claim) => return Err(conflict(kind, key, &claim.owner)),
         None => {
-            transaction.check_absent::<Claim>(stored);
+            transaction.check_absent::<Claim>(claim_key);
             transaction.put(claim(kind, key, deployment, ""));
         }
     }
@@ -136,24 +136,24 @@ fn acquire_domain(
     domain: &str,
     tls: &str,
 ) -> Result<(), ClaimError> {
-    let stored = Claim::key_of(ClaimKind::Domain, domain);
-    let held = view.get::<Claim>(&stored);
+    let claim_key = Claim::key_of(ClaimKind::Domain, domain);
+    let existing = view.get::<Claim>(&claim_key);
     let other_user = domain_users(view, domain).find(|user| *user != deployment);
-    match held {
+    match existing {
         Some(claim) if claim.detail != tls && other_user.is_some() => {
             let owner = other_user.unwrap_or(&claim.owner).clone();
             return Err(ClaimError::TlsModeMismatch { domain: domain.to_owned(), tls: claim.detail.clone(), owner });
         }
-        Some(held) => {
-            let joins = !domain_users(view, domain).any(|user| user == deployment);
-            if joins || held.detail != tls {
-                transaction.check_unchanged::<Claim>(stored.as_str(), view.version::<Claim>(&stored));
-                let owner = if other_user.is_some() { &held.owner } else { deployment };
+        Some(existing) => {
+            let is_new_user = !domain_users(view, domain).any(|user| user == deployment);
+            if is_new_user || existing.detail != tls {
+                transaction.check_unchanged::<Claim>(claim_key.as_str(), view.version::<Claim>(&claim_key));
+                let owner = if other_user.is_some() { &existing.owner } else { deployment };
                 transaction.put(claim(ClaimKind::Domain, domain, owner, tls));
             }
         }
         None => {
-            transaction.check_absent::<Claim>(stored);
+            transaction.check_absent::<Claim>(claim_key);
             transaction.put(claim(ClaimKind::Domain, domain, deployment, tls));
         }
     }
@@ -161,14 +161,19 @@ fn acquire_domain(
 }
 
 /// Releases the claims that a deployment no longer wants. A domain that other deployments use passes to one of them.
-fn release_unwanted(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
-    for held in view.list::<Claim>().filter(|claim| claim.owner == *deployment) {
-        if wanted.contains_key(&(held.kind, held.key.clone())) {
+fn release_unwanted(
+    transaction: &mut Transaction,
+    view: &View,
+    deployment: &DeploymentName,
+    desired_claims: &DesiredClaims,
+) {
+    for existing in view.list::<Claim>().filter(|claim| claim.owner == *deployment) {
+        if desired_claims.contains_key(&(existing.kind, existing.key.clone())) {
             continue;
         }
-        let stored = Claim::key_of(held.kind, &held.key);
-        let next_owner = match held.kind {
-            ClaimKind::Domain => domain_users(view, &held.key).find(|user| *user != deployment),
+        let claim_key = Claim::key_of(existing.kind, &existing.key);
+        let next_owner = match existing.kind {
+            ClaimKind::Domain => domain_users(view, &existing.key).find(|user| *user != deployment),
             ClaimKind::Route
             | ClaimKind::Port
             | ClaimKind::ContainerName
@@ -178,10 +183,10 @@ fn release_unwanted(transaction: &mut Transaction, view: &View, deployment: &Dep
             | ClaimKind::FixedSubnet => None,
         };
         // Fails if another deployment has joined the domain since this view, because joining rewrites the claim.
-        transaction.check_unchanged::<Claim>(stored.as_str(), view.version::<Claim>(&stored));
+        transaction.check_unchanged::<Claim>(claim_key.as_str(), view.version::<Claim>(&claim_key));
         match next_owner {
-            Some(next_owner) => transaction.put(claim(held.kind, &held.key, next_owner, &held.detail)),
-            None => transaction.delete::<Claim>(stored),
+            Some(next_owner) => transaction.put(claim(existing.kind, &existing.key, next_owner, &existing.detail)),
+            None => transaction.delete::<Claim>(claim_key),
         };
     }
 }
@@ -212,23 +217,23 @@ pub(super) fn check_container_names(view: &View, spec: &DeploymentSpec) -> Resul
                 && Claim::key_of(claim.kind, &claim.key).strip_prefix(&prefix).is_some_and(is_index)
         });
         if let Some(claim) = explicit {
-            return Err(taken(ClaimKind::ContainerName, &claim.key, &claim.owner));
+            return Err(conflict(ClaimKind::ContainerName, &claim.key, &claim.owner));
         }
         let Some(name) = &settings.container.container_name else { continue };
         if let Some(replica) = view.get::<ReplicaDesired>(name).filter(|replica| replica.deployment != spec.name) {
-            return Err(taken(ClaimKind::ContainerName, name, &replica.deployment));
+            return Err(conflict(ClaimKind::ContainerName, name, &replica.deployment));
         }
         let Some((prefix, _)) = name.rsplit_once('-').filter(|(_, index)| is_index(index)) else { continue };
-        let ids = view.get::<Claim>(&Claim::key_of(ClaimKind::ContainerName, prefix));
-        let ids = ids.filter(|claim| claim.owner != spec.name && is_id_prefix(claim));
-        if let Some(claim) = ids {
-            return Err(taken(ClaimKind::ContainerName, name, &claim.owner));
+        let prefix_claim = view.get::<Claim>(&Claim::key_of(ClaimKind::ContainerName, prefix));
+        let prefix_claim = prefix_claim.filter(|claim| claim.owner != spec.name && is_id_prefix(claim));
+        if let Some(claim) = prefix_claim {
+            return Err(conflict(ClaimKind::ContainerName, name, &claim.owner));
         }
     }
     Ok(())
 }
 
-fn taken(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
+fn conflict(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
     ClaimError::Taken { kind, key: key.to_owned(), owner: owner.clone() }
 }
 
@@ -236,7 +241,7 @@ fn taken(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
 /// first.
 pub(super) fn check_duplicates(spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let mut seen: BTreeSet<(ClaimKind, String)> = BTreeSet::new();
-    let mut once = |kind: ClaimKind, key: String, service: &ServiceName| {
+    let mut check_unique = |kind: ClaimKind, key: String, service: &ServiceName| {
         if seen.insert((kind, key.clone())) {
             Ok(())
         } else {
@@ -245,18 +250,18 @@ pub(super) fn check_duplicates(spec: &DeploymentSpec) -> Result<(), ClaimError> 
     };
     for (name, service) in &spec.services {
         for port in &service.ports {
-            once(ClaimKind::Port, port_key(port.protocol, port.host_port), name)?;
+            check_unique(ClaimKind::Port, port_key(port.protocol, port.host_port), name)?;
         }
-        let many = service.replicas > 1 || service.placement == Placement::Global;
+        let has_multiple_replicas = service.replicas > 1 || service.placement == Placement::Global;
         if let Some(container_name) = &service.container.container_name {
-            once(ClaimKind::ContainerName, container_name.clone(), name)?;
-            if many {
+            check_unique(ClaimKind::ContainerName, container_name.clone(), name)?;
+            if has_multiple_replicas {
                 return Err(ClaimError::ContainerNameWithReplicas(name.clone()));
             }
         }
     }
     for route in &spec.routes {
-        once(ClaimKind::Route, Route::key_of(&route.domain, &route.path), &route.service)?;
+        check_unique(ClaimKind::Route, Route::key_of(&route.domain, &route.path), &route.service)?;
     }
     Ok(())
 }

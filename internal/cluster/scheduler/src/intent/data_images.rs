@@ -18,7 +18,7 @@ use crate::data::written_copies;
 use crate::databases::{is_database_directory, is_database_image};
 
 /// The image configuration for each digest, or the reason why it is unknown.
-pub type Configs = BTreeMap<String, Result<ImageConfig, String>>;
+pub type ImageConfigs = BTreeMap<String, Result<ImageConfig, String>>;
 
 /// The environment variables in which the official images declare their version, each with the number of version
 /// components that determine the data format.
@@ -40,32 +40,33 @@ const DATA_DIRECTORY_VARIABLES: [&str; 3] = ["PGDATA", "ETCD_DATA_DIR", "RABBITM
 
 /// Why a new image may not work with the old image's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Hazard {
+pub(crate) enum DataRisk {
     MajorVersion { variable: &'static str, old: String, new: String },
     VolumePaths { old: Vec<String>, new: Vec<String> },
     DataDirectory { variable: &'static str },
-    Unknown { why: String },
+    Unknown { reason: String },
 }
 
-impl fmt::Display for Hazard {
+impl fmt::Display for DataRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let listed = |paths: &[String]| if paths.is_empty() { "none".to_owned() } else { paths.join(", ") };
+        let join_paths =
+            |volume_paths: &[String]| if volume_paths.is_empty() { "none".to_owned() } else { volume_paths.join(", ") };
         match self {
-            Hazard::MajorVersion { variable, old, new } => write!(
+            DataRisk::MajorVersion { variable, old, new } => write!(
                 f,
                 "the new image changes the major version from {old} to {new} ({variable}), and a rollback does not \
                  restore the data"
             ),
-            Hazard::VolumePaths { old, new } => write!(
+            DataRisk::VolumePaths { old, new } => write!(
                 f,
                 "the new image changes the volume paths from {} to {}, so the service may start empty",
-                listed(old),
-                listed(new)
+                join_paths(old),
+                join_paths(new)
             ),
-            Hazard::DataDirectory { variable } => {
+            DataRisk::DataDirectory { variable } => {
                 write!(f, "the new image changes {variable}, so the service may start empty")
             }
-            Hazard::Unknown { why } => write!(f, "the new image could not be compared with the old one: {why}"),
+            DataRisk::Unknown { reason } => write!(f, "the new image could not be compared with the old one: {reason}"),
         }
     }
 }
@@ -94,59 +95,59 @@ pub(crate) fn stateful_predecessor<'v>(
     name: &ServiceName,
 ) -> Option<Cow<'v, ServiceSpec>> {
     let (before, service) = (predecessor(view, spec, name)?, spec.services.get(name)?);
-    let is_own = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty() && copy.is_for(spec, name);
+    let is_own = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty() && copy.belongs_to_service(spec, name);
     let has_anonymous = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
     let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_anonymous());
     has_data.then_some(before)
 }
 
 /// Whether a stateful service appears to be a database.
-pub(crate) fn is_database(service: &ServiceSpec, configs: &Configs) -> bool {
+pub(crate) fn is_database(service: &ServiceSpec, configs: &ImageConfigs) -> bool {
     let config = service.container.pinned_digest().and_then(|pin| configs.get(pin)?.as_ref().ok());
-    let states_version =
+    let declares_version =
         |config| VERSION_VARIABLES.into_iter().any(|(variable, parts)| version(config, variable, parts).is_some());
     is_database_image(&service.container.image)
         || service.container.mounts.iter().any(|mount| is_database_directory(mount.target()))
-        || config.is_some_and(states_version)
+        || config.is_some_and(declares_version)
 }
 
-pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> {
+pub(crate) fn data_risk(configs: &ImageConfigs, old: &str, new: &str) -> Option<DataRisk> {
     let config = |digest: &str| match configs.get(digest) {
         Some(Ok(config)) => Ok(config),
-        Some(Err(why)) => Err(Hazard::Unknown { why: why.clone() }),
-        None => Err(Hazard::Unknown { why: "the service changed in the meantime".to_owned() }),
+        Some(Err(reason)) => Err(DataRisk::Unknown { reason: reason.clone() }),
+        None => Err(DataRisk::Unknown { reason: "the service changed in the meantime".to_owned() }),
     };
     let (old, new) = match (config(old), config(new)) {
         (Ok(old), Ok(new)) => (old, new),
         (Err(unknown), _) | (_, Err(unknown)) => return Some(unknown),
     };
-    let of_version = |(variable, parts): (&'static str, usize)| {
+    let version_risk = |(variable, parts): (&'static str, usize)| {
         let (old, new) = (version(old, variable, parts)?, version(new, variable, parts)?);
-        (old != new).then_some(Hazard::MajorVersion { variable, old, new })
+        (old != new).then_some(DataRisk::MajorVersion { variable, old, new })
     };
-    let (old_paths, new_paths) = (paths(old), paths(new));
-    let of_paths = (old_paths != new_paths).then_some(Hazard::VolumePaths { old: old_paths, new: new_paths });
-    let has_changed = |variable: &&str| value(old, variable) != value(new, variable);
-    let of_directory =
-        || DATA_DIRECTORY_VARIABLES.into_iter().find(has_changed).map(|variable| Hazard::DataDirectory { variable });
+    let (old_paths, new_paths) = (volume_paths(old), volume_paths(new));
+    let path_risk = (old_paths != new_paths).then_some(DataRisk::VolumePaths { old: old_paths, new: new_paths });
+    let has_changed = |variable: &&str| env_value(old, variable) != env_value(new, variable);
+    let directory_risk =
+        || DATA_DIRECTORY_VARIABLES.into_iter().find(has_changed).map(|variable| DataRisk::DataDirectory { variable });
     // Report a possible empty start first, because it is harder to notice than a new version.
-    of_paths.or_else(of_directory).or_else(|| VERSION_VARIABLES.into_iter().find_map(of_version))
+    path_risk.or_else(directory_risk).or_else(|| VERSION_VARIABLES.into_iter().find_map(version_risk))
 }
 
-fn value<'c>(config: &'c ImageConfig, variable: &str) -> Option<&'c str> {
+fn env_value<'c>(config: &'c ImageConfig, variable: &str) -> Option<&'c str> {
     config.environment.iter().find_map(|entry| entry.strip_prefix(variable)?.strip_prefix('='))
 }
 
 /// Returns the leading components of a version such as `17`, `8.4.3-1.el9` or `1:11.4.2+maria~ubu2404`.
 fn version(config: &ImageConfig, variable: &str, parts: usize) -> Option<String> {
-    let value = value(config, variable)?;
-    let without_epoch = value.split_once(':').map_or(value, |(_, rest)| rest);
+    let env_value = env_value(config, variable)?;
+    let without_epoch = env_value.split_once(':').map_or(env_value, |(_, rest)| rest);
     let numbers = without_epoch.split(|letter: char| !letter.is_ascii_digit()).take(parts);
     Some(Vec::from_iter(numbers.map(|number| format!("{number:.9}"))).join("."))
 }
 
 /// Returns the image's volume paths, truncated because this untrusted text is included in a message.
-fn paths(config: &ImageConfig) -> Vec<String> {
+fn volume_paths(config: &ImageConfig) -> Vec<String> {
     const MAX_PATHS: usize = 16;
     let shown = |path: &String| format!("{:.200}", path.trim_end_matches('/').escape_debug().to_string());
     config.volumes.iter().take(MAX_PATHS).map(shown).collect()
@@ -158,7 +159,7 @@ pub struct ImageChange {
     /// The notice, as one line.
     pub text: String,
     /// Whether the new image may be incompatible with the data.
-    pub is_hazardous: bool,
+    pub is_risky: bool,
 }
 
 /// Returns the old and new specs of each stateful service whose pinned digest differs from the active one.
@@ -177,13 +178,13 @@ pub(crate) fn has_floating_version(service: &ServiceSpec) -> bool {
     let image = &service.container.image;
     let is_version = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
     // Postgres extension images have tags such as `pg16` and `latest-pg16`.
-    let names_version = image.contains('@') || repository_and_tag(image).1.split("pg").any(is_version);
-    !names_version && is_database_image(image) && service.job.is_none() && service.reschedule != Reschedule::Always
+    let has_version = image.contains('@') || repository_and_tag(image).1.split("pg").any(is_version);
+    !has_version && is_database_image(image) && service.job.is_none() && service.reschedule != Reschedule::Always
 }
 
 /// Returns the warning for a database with a floating tag that is recreated on its existing data, or that will have no
 /// pinned digest.
-fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+fn unknown_version_warning(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let service = spec.services.get(name).filter(|service| has_floating_version(service))?;
     let image = &service.container.image;
     // A copy imported from Docker Compose has no writers yet, and keeps its image.
@@ -203,7 +204,7 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
 }
 
 /// Returns the warning for a service that mounts its data at a different path, or whose data directory setting changed.
-fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+fn data_path_warning(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let before = stateful_predecessor(view, spec, name)?;
     let (old, new) = (&before.container, &spec.services.get(name)?.container);
     let is_same_data = |one: &Mount, other: &Mount| match (one, other) {
@@ -214,41 +215,45 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
             _,
         ) => false,
     };
-    let of_mount = |old: &Mount| {
+    let mount_change = |old: &Mount| {
         let mut same = new.mounts.iter().filter(|new| is_same_data(old, new));
         let is_kept = same.clone().any(|new| Path::new(new.target()) == Path::new(old.target()));
         let moved = same.next().filter(|_| old.is_writable_state() && !is_kept)?;
         Some(format!("moves the data mount from {} to {}", old.target(), moved.target()))
     };
     let has_changed = |variable: &&str| old.environment.get(*variable) != new.environment.get(*variable);
-    let of_variable =
+    let variable_change =
         || DATA_DIRECTORY_VARIABLES.into_iter().find(has_changed).map(|variable| format!("changes {variable}"));
-    let change = old.mounts.iter().find_map(of_mount).or_else(of_variable)?;
+    let change = old.mounts.iter().find_map(mount_change).or_else(variable_change)?;
     Some(format!("{name} {change}, so it may not find its files and may start empty; no files are deleted"))
 }
 
 /// Returns the image change notices for a spec whose digests are pinned.
-pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<ImageChange> {
+pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &ImageConfigs) -> Vec<ImageChange> {
     let change = |(name, service): (&ServiceName, &ServiceSpec)| {
         let before = stateful_predecessor(view, spec, name)?;
         let (old, new) = (&before.container, &service.container);
-        let hazard = match (old.pinned_digest(), new.pinned_digest()) {
+        let data_risk = match (old.pinned_digest(), new.pinned_digest()) {
             (Some(old), Some(new)) if old == new => return None,
-            (Some(old), Some(new)) => hazard(configs, old, new),
+            (Some(old), Some(new)) => data_risk(configs, old, new),
             // A dry run has not built the image yet.
             (_, None) if service.image_source == ImageSource::Cluster => return None,
             (None, None) if old.image == new.image => return None,
-            (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the images has no pinned digest".to_owned() }),
+            (None, _) | (_, None) => {
+                Some(DataRisk::Unknown { reason: "one of the images has no pinned digest".to_owned() })
+            }
         };
-        let gets = if new.pinned_digest().is_some() { "gets" } else { "may get" };
-        let what = format!("{name} has data and {gets} a different image for {}", new.image);
-        let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
-        Some(ImageChange { text, is_hazardous: hazard.is_some() })
+        let verb = if new.pinned_digest().is_some() { "gets" } else { "may get" };
+        let summary = format!("{name} has data and {verb} a different image for {}", new.image);
+        let text = data_risk.as_ref().map_or(summary.clone(), |data_risk| format!("{summary}; {data_risk}"));
+        Some(ImageChange { text, is_risky: data_risk.is_some() })
     };
-    let others =
-        spec.services.keys().flat_map(|name| [unknown_version(view, spec, name), moved_data_path(view, spec, name)]);
-    let others = others.flatten().map(|text| ImageChange { text, is_hazardous: true });
-    spec.services.iter().filter_map(change).chain(others).collect()
+    let warnings = spec
+        .services
+        .keys()
+        .flat_map(|name| [unknown_version_warning(view, spec, name), data_path_warning(view, spec, name)]);
+    let warnings = warnings.flatten().map(|text| ImageChange { text, is_risky: true });
+    spec.services.iter().filter_map(change).chain(warnings).collect()
 }
 
 #[cfg(test)]
@@ -257,12 +262,12 @@ mod tests {
 
     #[test]
     fn only_a_new_format_or_another_volume_path_is_a_hazard() {
-        let hazard = |[old, new]: [(&str, &str); 2]| {
+        let data_risk = |[old, new]: [(&str, &str); 2]| {
             let config = |(entry, volume): (&str, &str)| {
                 Ok(ImageConfig { environment: vec!["PATH=/bin".into(), entry.into()], volumes: [volume.into()].into() })
             };
-            let configs = Configs::from([("old".into(), config(old)), ("new".into(), config(new))]);
-            hazard(&configs, "old", "new").map(|hazard| hazard.to_string()).unwrap_or_default()
+            let configs = ImageConfigs::from([("old".into(), config(old)), ("new".into(), config(new))]);
+            data_risk(&configs, "old", "new").map(|data_risk| data_risk.to_string()).unwrap_or_default()
         };
         for (old, new, expected) in [
             ("PG_MAJOR=16", "PG_MAJOR=17", "from 16 to 17"),
@@ -272,7 +277,7 @@ mod tests {
             ("REDIS_VERSION=7.4.1", "REDIS_VERSION=8.0.0", "from 7 to 8"),
             ("PGDATA=/data", "PGDATA=/data/pgdata", "changes PGDATA"),
         ] {
-            assert!(hazard([(old, "/data"), (new, "/data")]).contains(expected), "{old}");
+            assert!(data_risk([(old, "/data"), (new, "/data")]).contains(expected), "{old}");
         }
         for (old, new) in [
             ("PG_VERSION=17.1", "PG_VERSION=17.2"),
@@ -280,9 +285,9 @@ mod tests {
             ("REDIS_VERSION=7.2.5", "REDIS_VERSION=7.4.1"),
             ("NODE_VERSION=20.1.0", "NODE_VERSION=22.1.0"),
         ] {
-            assert_eq!(hazard([(old, "/data"), (new, "/data/")]), "", "{old}");
+            assert_eq!(data_risk([(old, "/data"), (new, "/data/")]), "", "{old}");
         }
-        let of_18 = hazard([("PG_MAJOR=17", "/var/lib/postgresql/data"), ("PG_MAJOR=18", "/var/lib/postgresql")]);
+        let of_18 = data_risk([("PG_MAJOR=17", "/var/lib/postgresql/data"), ("PG_MAJOR=18", "/var/lib/postgresql")]);
         assert!(of_18.contains("from /var/lib/postgresql/data to /var/lib/postgresql, so the service may start empty"));
     }
 }

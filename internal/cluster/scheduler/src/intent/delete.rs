@@ -28,7 +28,7 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
     let deployment = find_deployment(view, name)?;
     let mut transaction = Transaction::new(identity);
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
-    claims::reconcile(&mut transaction, view, name, &claims::Wanted::new())?;
+    claims::reconcile(&mut transaction, view, name, &claims::DesiredClaims::new())?;
     routes::replace(&mut transaction, view, name, None);
     let prefix = format!("{name}/");
     for revision in view.list_prefix::<DeploymentRevision>(&prefix) {

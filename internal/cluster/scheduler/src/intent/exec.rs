@@ -19,9 +19,9 @@ use crate::error::ExecError;
 pub fn authorize_exec(
     view: &View,
     (replica, container_id): (&ReplicaObserved, &str),
-    by: &Requester,
+    requester: &Requester,
 ) -> Result<(), UserError> {
-    if by.permissions == Permissions::ALL {
+    if requester.permissions == Permissions::ALL {
         return Ok(());
     }
     let Some(revision) = revision_of_container(view, replica, container_id) else {
@@ -31,12 +31,14 @@ pub fn authorize_exec(
     // authorizes an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     let spec = with_providers(&revision.spec, &replica.service);
-    match admit_services(&spec, by, &allowed) {
+    match admit_services(&spec, requester, &allowed) {
         Ok(_) => Ok(()),
-        Err(cause) => {
-            Err(ExecError::HostAccessDenied { replica: replica.id.clone(), identity: by.identity.clone(), cause }
-                .into())
+        Err(cause) => Err(ExecError::HostAccessDenied {
+            replica: replica.id.clone(),
+            identity: requester.identity.clone(),
+            cause,
         }
+        .into()),
     }
 }
 
@@ -59,19 +61,19 @@ fn revision_of_container<'v>(
 /// Returns the spec reduced to this service and the services whose volumes or namespaces it uses, directly or
 /// transitively.
 fn with_providers(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec {
-    let mut found = BTreeSet::new();
-    let mut waiting = vec![service.clone()];
-    while let Some(name) = waiting.pop() {
-        if let Some(known) = spec.services.get(&name)
-            && found.insert(name)
+    let mut reachable = BTreeSet::new();
+    let mut pending = vec![service.clone()];
+    while let Some(name) = pending.pop() {
+        if let Some(service_spec) = spec.services.get(&name)
+            && reachable.insert(name)
         {
-            waiting.extend(providers(&known.container));
+            pending.extend(providers(&service_spec.container));
         }
     }
     let services: BTreeMap<_, _> = spec
         .services
         .iter()
-        .filter(|(name, _)| found.contains(*name))
+        .filter(|(name, _)| reachable.contains(*name))
         .map(|(name, spec)| (name.clone(), spec.clone()))
         .collect();
     DeploymentSpec { services, ..spec.clone() }

@@ -13,9 +13,9 @@ const REWRITE_ALLOWANCE_BYTES: u64 = 1 << 10;
 pub(super) fn of_apply(view: &View, spec: &DeploymentSpec) -> Growth {
     let others = view.list::<Deployment>().filter(|deployment| deployment.name != spec.name);
     let others = others.filter_map(|deployment| active_revision(view, deployment)).map(|revision| &*revision.spec);
-    let wanted: u64 = others.chain([spec]).map(|spec| replicas(view, spec)).sum();
+    let desired: u64 = others.chain([spec]).map(|spec| replicas(view, spec)).sum();
     let created = view.count::<ReplicaDesired>() as u64;
-    Growth { follow_up_bytes: wanted.saturating_sub(created).saturating_mul(REPLICA_BYTES), exempt_bytes: 0 }
+    Growth { follow_up_bytes: desired.saturating_sub(created).saturating_mul(REPLICA_BYTES), exempt_bytes: 0 }
 }
 
 /// Returns the growth caused by a rollback. A rollback that adds neither routes nor replicas passes regardless of the
@@ -33,14 +33,14 @@ fn active_revision<'a>(view: &'a View, deployment: &Deployment) -> Option<&'a De
 }
 
 fn replicas(view: &View, spec: &DeploymentSpec) -> u64 {
-    let of_service = |placement: &Placement, replicas: u32| match placement {
+    let replica_count = |placement: &Placement, replicas: u32| match placement {
         Placement::Global => view.count::<Node>() as u64,
         Placement::Spread | Placement::Pack | Placement::Hosts(_) => u64::from(replicas),
     };
     spec.services
         .values()
         .map(|service| {
-            of_service(&service.placement, service.replicas + service.job.as_ref().map_or(0, |job| job.history + 1))
+            replica_count(&service.placement, service.replicas + service.job.as_ref().map_or(0, |job| job.history + 1))
         })
         .sum()
 }

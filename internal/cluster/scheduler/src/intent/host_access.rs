@@ -15,7 +15,7 @@ use crate::error::{DeniedService, HostAccessError};
 
 /// A service with host access settings, all of which the requester may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Admitted {
+pub struct AdmittedService {
     /// The service.
     pub service: ServiceName,
     /// The keys of its settings that grant host access.
@@ -50,56 +50,60 @@ impl AllowedBinds {
 /// the label.
 pub fn authorize_host_access(
     spec: &DeploymentSpec,
-    by: &Requester,
+    requester: &Requester,
     allowed: &AllowedBinds,
-) -> Result<Vec<Admitted>, UserError> {
-    Ok(admit_services(spec, by, allowed)?)
+) -> Result<Vec<AdmittedService>, UserError> {
+    Ok(admit_services(spec, requester, allowed)?)
 }
 
 /// Like [`authorize_host_access`], but returns a structured error.
 pub(super) fn admit_services(
     spec: &DeploymentSpec,
-    by: &Requester,
+    requester: &Requester,
     allowed: &AllowedBinds,
-) -> Result<Vec<Admitted>, HostAccessError> {
+) -> Result<Vec<AdmittedService>, HostAccessError> {
     let mut admitted = Vec::new();
     let mut rejected = Vec::new();
     for (name, access) in host_access(spec, |service| allowed.for_service(service)) {
         if spec.services.get(name).is_some_and(|service| service.container.lacks_privileged_label()) {
             return Err(HostAccessError::MissingLabel(name.clone()));
         }
-        let denied = denied(&access, by);
+        let denied = denied(&access, requester);
         if denied.is_empty() {
-            admitted.push(Admitted { service: name.clone(), fields: access.fields() });
+            admitted.push(AdmittedService { service: name.clone(), fields: access.fields() });
         } else {
             rejected.push(DeniedService { name: name.clone(), settings: denied });
         }
     }
     let mut rejected = rejected.into_iter();
     let Some(first) = rejected.next() else { return Ok(admitted) };
-    Err(HostAccessError::Denied { identity: by.identity.clone(), first: Box::new(first), others: rejected.collect() })
+    Err(HostAccessError::Denied {
+        identity: requester.identity.clone(),
+        first: Box::new(first),
+        others: rejected.collect(),
+    })
 }
 
 /// Whether the requester could apply this service of the spec.
-pub(super) fn could_apply(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, by: &Requester) -> bool {
+pub(super) fn could_apply(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, requester: &Requester) -> bool {
     let access = HostAccess::of(service, spec, &AllowedBinds::of(view).for_service(service));
-    by.deployments.allows(&spec.name) && denied(&access, by).is_empty()
+    requester.deployments.allows(&spec.name) && denied(&access, requester).is_empty()
 }
 
 /// Writes an audit event for each admitted service.
 pub(super) fn audit(
     transaction: &mut Transaction,
     deployment: &DeploymentName,
-    by: &Requester,
-    admitted: Vec<Admitted>,
+    requester: &Requester,
+    admitted: Vec<AdmittedService>,
 ) {
-    for Admitted { service, fields } in admitted {
+    for AdmittedService { service, fields } in admitted {
         transaction.audit(
             "privileged_workload_admitted",
             [
                 ("deployment", deployment.to_string()),
                 ("service", service.to_string()),
-                ("identity", by.identity.clone()),
+                ("identity", requester.identity.clone()),
                 ("fields", Vec::from_iter(fields).join(",")),
             ],
         );
@@ -107,9 +111,13 @@ pub(super) fn audit(
 }
 
 /// Returns the settings of a service that the requester may not use.
-fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
+fn denied(access: &HostAccess, requester: &Requester) -> HostAccess {
     HostAccess {
-        host: if by.permissions.has_host_access() { SettingsByKey::new() } else { access.host.clone() },
-        privileged: if by.permissions.allows_privileged { SettingsByKey::new() } else { access.privileged.clone() },
+        host: if requester.permissions.has_host_access() { SettingsByKey::new() } else { access.host.clone() },
+        privileged: if requester.permissions.allows_privileged {
+            SettingsByKey::new()
+        } else {
+            access.privileged.clone()
+        },
     }
 }

@@ -49,7 +49,7 @@ pub fn issue_join_token(
 
 /// A node's request to join the cluster.
 #[derive(Debug, Clone)]
-pub struct Joining {
+pub struct JoiningNode {
     /// The SHA-256 hash of the token's secret, in lowercase hex.
     pub token_hash: String,
     /// The node's future record. `public_keys` contains one key, for which the node requests a certificate.
@@ -63,30 +63,30 @@ pub enum Admission {
     New,
     /// The node has already joined with this token. The response may have been lost, so it receives the same response
     /// again.
-    Again(Joiner),
+    AlreadyJoined(Joiner),
 }
 
 /// Validates a join request.
 ///
 /// Errors: `join_token_invalid`, `join_token_expired`, `join_token_consumed`, `node_already_member`.
-pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, UserError> {
-    let Some(token) = view.get::<JoinToken>(&joining.token_hash) else {
+pub fn admit(view: &View, joining_node: &JoiningNode, now_ms: u64) -> Result<Admission, UserError> {
+    let Some(token) = view.get::<JoinToken>(&joining_node.token_hash) else {
         return Err(JoinError::UnknownToken.into());
     };
     if now_ms >= token.expires_at_ms {
         return Err(JoinError::ExpiredToken.into());
     }
     match &token.used_by {
-        Some(joiner) if joining.node.public_keys.contains(&joiner.public_key) => {
-            return Ok(Admission::Again(joiner.clone()));
+        Some(joiner) if joining_node.node.public_keys.contains(&joiner.public_key) => {
+            return Ok(Admission::AlreadyJoined(joiner.clone()));
         }
         Some(_) => return Err(JoinError::UsedToken.into()),
         None => {}
     }
-    let id = joining.node.id.to_string();
-    let hostname = &joining.node.hostname;
-    let taken = view.list::<Node>().any(|node| node.hostname == *hostname && !is_replaceable(view, node.id));
-    if taken || view.get::<Node>(&id).is_some() || view.get::<Tombstone>(&id).is_some() {
+    let id = joining_node.node.id.to_string();
+    let hostname = &joining_node.node.hostname;
+    let is_name_taken = view.list::<Node>().any(|node| node.hostname == *hostname && !is_replaceable(view, node.id));
+    if is_name_taken || view.get::<Node>(&id).is_some() || view.get::<Tombstone>(&id).is_some() {
         return Err(JoinError::AlreadyMember(hostname.clone()).into());
     }
     Ok(Admission::New)
@@ -102,27 +102,29 @@ fn is_replaceable(view: &View, node: NodeId) -> bool {
 ///
 /// Every join writes the data keys and checks that they are unchanged. Of two concurrent joins with the same name or
 /// token, one is therefore rejected and must be validated again.
-pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<DataKey>) -> Transaction {
-    let node = joining.node.clone();
+pub fn join(view: &View, joining_node: &JoiningNode, certificate: String, data_keys: Vec<DataKey>) -> Transaction {
+    let node = joining_node.node.clone();
     let id = node.id;
     let mut transaction = Transaction::new(Actor::System);
-    transaction
-        .check_unchanged::<JoinToken>(joining.token_hash.as_str(), view.version::<JoinToken>(&joining.token_hash));
+    transaction.check_unchanged::<JoinToken>(
+        joining_node.token_hash.as_str(),
+        view.version::<JoinToken>(&joining_node.token_hash),
+    );
     transaction.check_absent::<Node>(id.to_string()).check_absent::<Tombstone>(id.to_string());
     // The caller has compared the new node's supported feature level with the level in this record.
     if let Some(cluster) = view.cluster() {
         let key = cluster.key();
         transaction.check_unchanged::<ClusterMeta>(key.clone(), view.version::<ClusterMeta>(&key));
     }
-    if let Some(token) = view.get::<JoinToken>(&joining.token_hash) {
+    if let Some(token) = view.get::<JoinToken>(&joining_node.token_hash) {
         let public_key = node.public_keys.first().cloned().unwrap_or_default();
         transaction.put(JoinToken { used_by: Some(Joiner { public_key, node: id, certificate }), ..token.clone() });
     }
-    for copy in copies {
+    for copy in data_keys {
         let key = DataKey::key_of(copy.epoch);
         transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key)).put(copy);
     }
-    for replaced in view.list::<Node>().filter(|known| known.hostname == node.hostname) {
+    for replaced in view.list::<Node>().filter(|existing| existing.hostname == node.hostname) {
         replace_with_tombstone(&mut transaction, view, replaced, view.now_ms());
     }
     transaction.audit("node_join", [("hostname", node.hostname.to_string())]);

@@ -31,32 +31,33 @@ pub fn request_node_operation(
     if kind == NodeOperationKind::Remove {
         check_node_remains(view, node, &mut transaction)?;
     }
-    let known = view.get::<NodeOperation>(&key);
+    let existing = view.get::<NodeOperation>(&key);
     // A repeated operation was validated when it was first requested. A drain that becomes a removal is validated
     // again.
-    if kind == NodeOperationKind::Remove && known.is_none_or(|known| known.timed_out || known.kind < kind) {
+    if kind == NodeOperationKind::Remove && existing.is_none_or(|existing| existing.timed_out || existing.kind < kind) {
         check_drain(view, node, force)?;
         if !force {
             check_stopped_data(view, node)?;
         }
     }
-    let is_repeated = known.is_some_and(|known| !known.timed_out && known.kind >= kind && (known.force || !force));
+    let is_repeated =
+        existing.is_some_and(|existing| !existing.timed_out && existing.kind >= kind && (existing.force || !force));
     if !is_repeated {
         let removes = (kind == NodeOperationKind::Remove).to_string();
         let payload = [("hostname", hostname.to_string()), ("remove", removes), ("forced", force.to_string())];
         transaction.audit("node_drain", payload);
     }
     let replicas = assigned_replicas(view, node.id);
-    let operation = match known {
-        Some(known) => NodeOperation {
-            kind: known.kind.max(kind),
+    let operation = match existing {
+        Some(existing) => NodeOperation {
+            kind: existing.kind.max(kind),
             // A forced drain leaves the data on the node, so it does not imply consent to a forced removal.
-            force: force || (known.force && known.kind >= kind),
+            force: force || (existing.force && existing.kind >= kind),
             timed_out: false,
-            requested_by: if is_repeated { known.requested_by.clone() } else { actor.to_owned() },
-            requested_at_ms: if known.timed_out { now_ms } else { known.requested_at_ms },
-            replicas: known.replicas.iter().cloned().collect::<BTreeSet<_>>().union(&replicas).cloned().collect(),
-            ..known.clone()
+            requested_by: if is_repeated { existing.requested_by.clone() } else { actor.to_owned() },
+            requested_at_ms: if existing.timed_out { now_ms } else { existing.requested_at_ms },
+            replicas: existing.replicas.iter().cloned().collect::<BTreeSet<_>>().union(&replicas).cloned().collect(),
+            ..existing.clone()
         },
         None => NodeOperation {
             node: node.id,

@@ -45,9 +45,10 @@ pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
 pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
     let version = view.version::<ExternalNetwork>(name.as_str()).ok_or_else(|| NetworkError::NotFound(name.clone()))?;
     let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-    if let Some(user) = specs.find(|spec| spec.networks.values().any(|network| network.external.as_ref() == Some(name)))
+    if let Some(deployment_spec) =
+        specs.find(|spec| spec.networks.values().any(|network| network.external.as_ref() == Some(name)))
     {
-        return Err(NetworkError::InUse { network: name.clone(), user: user.name.clone() }.into());
+        return Err(NetworkError::InUse { network: name.clone(), user: deployment_spec.name.clone() }.into());
     }
     let mut transaction = Transaction::new(actor);
     transaction.check_version::<ExternalNetwork>(name.as_str(), version).delete::<ExternalNetwork>(name.as_str());
@@ -94,11 +95,11 @@ fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
 /// Rejects bridge name collisions. The firewall identifies a network by its bridge name, which is a hash short enough
 /// for an attacker to find a collision. Claims keep deployments apart, but external networks and the bridges of deleted
 /// or older deployments have no claims.
-fn check_bridge_names(view: &View, wanted: impl Iterator<Item = NetworkScope>) -> Result<(), NetworkError> {
+fn check_bridge_names(view: &View, requested: impl Iterator<Item = NetworkScope>) -> Result<(), NetworkError> {
     let external = view.list::<ExternalNetwork>().map(|network| NetworkScope::external(&network.name));
     let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
     let mut by_bridge: BTreeMap<String, NetworkScope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
-    for scope in wanted {
+    for scope in requested {
         let bridge = scope.bridge_name();
         let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::NetworkName, &bridge));
         let is_claimed = claim.is_some_and(|claim| claim.owner.as_str() != scope.owner());
@@ -169,6 +170,6 @@ fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Resu
     Err(NetworkError::FixedSubnetOnSeveralHosts { network: key.clone(), hosts })
 }
 
-fn require_mesh(view: &View, wanted: MissingFeature) -> Result<&ClusterMeta, MissingFeature> {
-    view.cluster().filter(|cluster| cluster.has_mesh()).ok_or(wanted)
+fn require_mesh(view: &View, requested: MissingFeature) -> Result<&ClusterMeta, MissingFeature> {
+    view.cluster().filter(|cluster| cluster.has_mesh()).ok_or(requested)
 }

@@ -26,17 +26,20 @@ pub fn one_off_node(
     let excluded = crate::admission::excluded(view, &cluster, spec, service);
     let replicas =
         view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name && replica.service == *name);
-    let is_listed = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
+    let is_in_hosts = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
     let paths = data_mounts(spec, service)
         .filter(|mount| mount.is_written && mount.path().is_some() && service.reschedule != Reschedule::Always);
-    let eligible = cluster.eligible().filter(|node| !excluded.contains_key(&node.id) && is_listed(node.hostname));
+    let eligible = cluster.eligible().filter(|node| !excluded.contains_key(&node.id) && is_in_hosts(node.hostname));
     let mut eligible = Vec::from_iter(eligible);
     eligible.sort_by_key(|node| !node.is_healthy);
     let mut nodes = service
         .container
         .volumes()
         .flat_map(|volume| data_nodes(view, spec, name, volume))
-        .chain(paths.flat_map(|mount| data_locations(view, spec, name, &mount).into_values().map(|home| home.node)))
+        .chain(
+            paths
+                .flat_map(|mount| data_locations(view, spec, name, &mount).into_values().map(|location| location.node)),
+        )
         .chain(replicas.map(|replica| replica.node))
         .chain(eligible.iter().map(|node| node.id));
     let waiting = waiting_nodes(view, spec, name);
@@ -44,7 +47,7 @@ pub fn one_off_node(
         return Ok(node);
     }
     let error = match waiting.values().next() {
-        Some(why) => OneOffError::DataMissing(why.clone()),
+        Some(reason) => OneOffError::DataMissing(reason.clone()),
         None => OneOffError::NoNode { deployment: spec.name.clone(), service: name.clone() },
     };
     Err(error.into())

@@ -9,25 +9,25 @@ use crate::{one_shots, status};
 /// it.
 pub(super) fn pending_deployment(
     view: &View,
-    before: Option<&Deployment>,
+    existing: Option<&Deployment>,
     spec: &DeploymentSpec,
     revision: u64,
     kind: RevisionKind,
 ) -> Deployment {
     let (_, status_details) = status::pending(status::WAITING);
-    let mut outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
-    let is_returning = match kind {
+    let mut outcomes = existing.map(|existing| existing.outcomes.clone()).unwrap_or_default();
+    let is_rolling_back = match kind {
         RevisionKind::Apply => false,
         // Activating a revision that never ran is not treated as a rollback, because a rollback skips migrations and
         // this revision may still need its own.
         RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
-    if kind == RevisionKind::Rollback && is_returning && view.cluster().is_some_and(ClusterMeta::records_one_shots) {
+    if kind == RevisionKind::Rollback && is_rolling_back && view.cluster().is_some_and(ClusterMeta::records_one_shots) {
         outcomes.skipped = one_shots::to_skip(view, &outcomes, revision, spec);
     }
-    one_shots::forget_changed(&mut outcomes.skipped, spec);
-    let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
+    one_shots::unskip_changed(&mut outcomes.skipped, spec);
+    let mut autoscaled = existing.map(|existing| existing.autoscaled.clone()).unwrap_or_default();
     // Wake a sleeping service, so that a broken revision is detected immediately rather than by the next client. A
     // service that loses `autoscale` keeps its replica count in case of an abort.
     autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
@@ -35,21 +35,25 @@ pub(super) fn pending_deployment(
         name: spec.name.clone(),
         active_revision: revision,
         // A rollback to the active revision is only a new attempt, so the previous revision is unchanged.
-        previous_revision: before.and_then(|before| {
-            if before.active_revision == revision { before.previous_revision } else { Some(before.active_revision) }
+        previous_revision: existing.and_then(|existing| {
+            if existing.active_revision == revision {
+                existing.previous_revision
+            } else {
+                Some(existing.active_revision)
+            }
         }),
         // The attempt count may restart for a new deployment, because observations of an earlier deployment with the
         // same name have a different generation.
-        attempt: before.map_or(revision, |before| before.attempt + 1),
+        attempt: existing.map_or(revision, |existing| existing.attempt + 1),
         status: DeploymentStatus::Pending,
         status_details,
-        outcomes: RevisionOutcomes { last_abort: None, is_returning, ..outcomes },
+        outcomes: RevisionOutcomes { last_abort: None, is_returning: is_rolling_back, ..outcomes },
         autoscaled,
     }
 }
 
 /// Makes a service that gains `autoscale` start from its current replica count rather than from its minimum.
-pub(super) fn keep_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
+pub(super) fn keep_replica_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
     let fixed = view
         .active_spec(&spec.name)
         .into_iter()

@@ -3,8 +3,8 @@
 //!
 //! A service keeps its pinned digest unless its containers are replaced anyway or a user requests the tag's newer
 //! image. Scaling, failover and rollbacks therefore never change an image, and a cluster upgrade restarts nothing. The
-//! caller resolves the tags from [`Pinning::tags`] in their registries, reads the configurations of
-//! [`Pinning::images_to_compare`], and passes both to [`Pinning::pin`].
+//! caller resolves the tags from [`PinMode::tags`] in their registries, reads the configurations of
+//! [`PinMode::images_to_compare`], and passes both to [`PinMode::pin`].
 //!
 //! A stateful service follows its tag automatically only if the new image is [known to be
 //! compatible](super::data_images) with its data.
@@ -19,7 +19,8 @@ use jaco_types::{
 };
 
 use super::data_images::{
-    Configs, Hazard, changed_images, has_floating_version, hazard, is_database, predecessor, stateful_predecessor,
+    DataRisk, ImageConfigs, changed_images, data_risk, has_floating_version, is_database, predecessor,
+    stateful_predecessor,
 };
 use super::pushes::pushed_for;
 use crate::data::{written_by, written_copies};
@@ -33,7 +34,7 @@ pub type Lookups = BTreeMap<String, Result<ImageInfo, String>>;
 
 /// The command that creates the revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pinning {
+pub enum PinMode {
     /// `jaco restart`: only the restarted services check for a newer image.
     Restart,
     /// `jaco apply`: services with `pull_policy: always` also check.
@@ -42,23 +43,23 @@ pub enum Pinning {
     Pull,
 }
 
-impl Pinning {
+impl PinMode {
     /// Returns the tags to resolve for this spec.
     pub fn tags(self, view: &View, spec: &DeploymentSpec) -> BTreeSet<String> {
-        let looking = spec.services.iter().filter(|(name, service)| self.looks_up(view, spec, name, service));
-        looking.map(|(_, service)| service.container.image.clone()).collect()
+        let to_resolve = spec.services.iter().filter(|(name, service)| self.resolves_tag(view, spec, name, service));
+        to_resolve.map(|(_, service)| service.container.image.clone()).collect()
     }
 
     /// Returns the stateful services whose image would change, each with its old and its new pinned digest.
     pub fn images_to_compare(self, view: &View, spec: &DeploymentSpec, lookups: &Lookups) -> Vec<ServiceSpec> {
         let mut spec = spec.clone();
-        self.take_pushed_images(view, &mut spec);
+        self.apply_pushed_images(view, &mut spec);
         let requested = spec.clone();
         for (name, service) in &mut spec.services {
-            if let Some(Ok(found)) = lookups.get(&service.container.image)
-                && self.looks_up(view, &requested, name, service)
+            if let Some(Ok(result)) = lookups.get(&service.container.image)
+                && self.resolves_tag(view, &requested, name, service)
             {
-                set_pin(service, Some(found.clone()));
+                set_pin(service, Some(result.clone()));
             }
         }
         changed_images(view, &spec)
@@ -74,13 +75,13 @@ impl Pinning {
         view: &View,
         spec: &mut DeploymentSpec,
         lookups: &Lookups,
-        configs: &Configs,
+        configs: &ImageConfigs,
     ) -> Result<Vec<UserError>, UserError> {
-        self.take_pushed_images(view, spec);
+        self.apply_pushed_images(view, spec);
         let requested = spec.clone();
         let mut warnings = Vec::new();
         for (name, service) in &mut spec.services {
-            let before = active_service(view, &requested, name);
+            let previous = active_service(view, &requested, name);
             if service.image_source == ImageSource::Cluster {
                 check_architecture(view, (&requested.name, name), service)?;
                 self.check_built_database(view, (&requested, name), service, configs)?;
@@ -88,34 +89,34 @@ impl Pinning {
             }
             let mut lookup = lookups.get(&service.container.image);
             // The tag may have been resolved for another service.
-            if lookup.is_some() && !self.looks_up(view, &requested, name, service) {
+            if lookup.is_some() && !self.resolves_tag(view, &requested, name, service) {
                 lookup = None;
             }
             match lookup {
-                Some(Ok(found)) => {
-                    if let Some((kept, warning)) = self.held_back(view, (&requested, name), &found.digest, configs) {
+                Some(Ok(result)) => {
+                    if let Some((kept, warning)) = self.held_back(view, (&requested, name), &result.digest, configs) {
                         set_pin(service, Some(kept));
                         warnings.push(warning.into());
                         continue;
                     }
-                    set_pin(service, Some(found.clone()));
+                    set_pin(service, Some(result.clone()));
                     check_architecture(view, (&requested.name, name), service)?;
                 }
-                Some(Err(why)) => {
-                    set_pin(service, fallback(view, (&requested, name), service));
-                    let failure = self.failed_lookup(name, service, why).into();
-                    if self == Pinning::Pull {
+                Some(Err(reason)) => {
+                    set_pin(service, fallback_pin(view, (&requested, name), service));
+                    let failure = self.failed_lookup(name, service, reason).into();
+                    if self == PinMode::Pull {
                         return Err(failure);
                     }
                     warnings.extend((service.pull_policy != PullPolicy::Missing).then_some(failure));
                 }
                 None => {
-                    let before = before.map(Cow::Borrowed).or_else(|| predecessor(view, &requested, name));
-                    set_pin(service, before.and_then(|before| pin_for(service, &before)));
+                    let previous = previous.map(Cow::Borrowed).or_else(|| predecessor(view, &requested, name));
+                    set_pin(service, previous.and_then(|previous| pin_for(service, &previous)));
                 }
             }
         }
-        follow_services(view, &requested, spec);
+        pin_jobs(view, &requested, spec);
         Ok(warnings)
     }
 
@@ -128,28 +129,29 @@ impl Pinning {
         view: &View,
         (spec, name): (&DeploymentSpec, &ServiceName),
         digest: &str,
-        configs: &Configs,
+        configs: &ImageConfigs,
     ) -> Option<(ImageInfo, ImageError)> {
         let old_pin = |name: &ServiceName| {
-            let service = spec.services.get(name).filter(|service| self.looks_up(view, spec, name, service))?;
-            let before = predecessor(view, spec, name)?;
-            let is_requested = self == Pinning::Pull || service.pull_policy == PullPolicy::Always;
-            pin_for(service, &before).filter(|kept| !is_requested && kept.digest != digest)
+            let service = spec.services.get(name).filter(|service| self.resolves_tag(view, spec, name, service))?;
+            let previous = predecessor(view, spec, name)?;
+            let is_requested = self == PinMode::Pull || service.pull_policy == PullPolicy::Always;
+            pin_for(service, &previous).filter(|kept| !is_requested && kept.digest != digest)
         };
         let (kept, image) = (old_pin(name)?, &spec.services.get(name)?.container.image);
-        let held = |(holder, service): (&ServiceName, &ServiceSpec)| {
-            let before = stateful_predecessor(view, spec, holder)?;
-            old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
-            let hazard = hazard(configs, &kept.digest, digest)?;
+        let blocked_by = |(stateful_service, service): (&ServiceName, &ServiceSpec)| {
+            let previous = stateful_predecessor(view, spec, stateful_service)?;
+            old_pin(stateful_service).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
+            let risk = data_risk(configs, &kept.digest, digest)?;
             // If the images cannot be compared, hold back only databases. Otherwise, an application in a registry that
             // only Docker can reach could never be updated. A service that writes only to a volume declared by its
             // image counts as a database.
             let is_held =
-                !matches!(hazard, Hazard::Unknown { .. }) || is_database(&before, configs) || !before.keeps_data();
-            is_held.then(|| (holder.clone(), hazard.to_string()))
+                !matches!(risk, DataRisk::Unknown { .. }) || is_database(&previous, configs) || !previous.keeps_data();
+            is_held.then(|| (stateful_service.clone(), risk.to_string()))
         };
-        let (holder, hazard) = spec.services.get_key_value(name).into_iter().chain(&spec.services).find_map(held)?;
-        Some((kept, ImageError::HeldBack { service: name.clone(), holder, image: image.clone(), hazard }))
+        let (stateful_service, risk) =
+            spec.services.get_key_value(name).into_iter().chain(&spec.services).find_map(blocked_by)?;
+        Some((kept, ImageError::HeldBack { service: name.clone(), stateful_service, image: image.clone(), risk }))
     }
 
     /// Rejects a built image that is incompatible with its database's files, which can happen if its base image tag has
@@ -159,18 +161,18 @@ impl Pinning {
         view: &View,
         (spec, name): (&DeploymentSpec, &ServiceName),
         service: &ServiceSpec,
-        configs: &Configs,
+        configs: &ImageConfigs,
     ) -> Result<(), UserError> {
-        let is_requested = self != Pinning::Apply || service.pull_policy == PullPolicy::Always;
-        let found = || {
-            let before = stateful_predecessor(view, spec, name).filter(|before| before.built_from.is_some())?;
-            let (old, new) = (before.container.pinned_digest()?, service.container.pinned_digest()?);
-            let is_compared = old != new && new != NOT_BUILT && is_database(&before, configs);
-            hazard(configs, old, new).filter(|_| is_compared)
+        let is_requested = self != PinMode::Apply || service.pull_policy == PullPolicy::Always;
+        let result = || {
+            let previous = stateful_predecessor(view, spec, name).filter(|previous| previous.built_from.is_some())?;
+            let (old, new) = (previous.container.pinned_digest()?, service.container.pinned_digest()?);
+            let is_compared = old != new && new != NOT_BUILT && is_database(&previous, configs);
+            data_risk(configs, old, new).filter(|_| is_compared)
         };
-        match found() {
-            Some(hazard) if !is_requested && service.built_from.is_some() => {
-                Err(ImageError::BuiltOnOtherVersion { service: name.clone(), hazard: hazard.to_string() }.into())
+        match result() {
+            Some(risk) if !is_requested && service.built_from.is_some() => {
+                Err(ImageError::BaseVersionChanged { service: name.clone(), risk: risk.to_string() }.into())
             }
             Some(_) | None => Ok(()),
         }
@@ -178,19 +180,19 @@ impl Pinning {
 
     /// Applies pushed images. A push is a request to deploy that image, so every apply uses it. A restart uses it for
     /// the restarted services and their jobs.
-    fn take_pushed_images(self, view: &View, spec: &mut DeploymentSpec) {
+    fn apply_pushed_images(self, view: &View, spec: &mut DeploymentSpec) {
         let requested = spec.clone();
         let is_restarted = |(name, service): (&ServiceName, &ServiceSpec)| {
             service.has_pushed_image() && is_replaced(service, active_service(view, &requested, name))
         };
         for (name, service) in &mut spec.services {
-            let restart_takes_it = || {
-                let is_concerned =
+            let applies_on_restart = || {
+                let is_affected =
                     is_restarted((name, service)) || services_of_job(&requested, service).any(is_restarted);
-                is_concerned && !is_rolling_back(view, &requested)
+                is_affected && !is_rolling_back(view, &requested)
             };
             if let Some(push) = pushed_for(view, &requested, service)
-                && (self != Pinning::Restart || restart_takes_it())
+                && (self != PinMode::Restart || applies_on_restart())
             {
                 service.image_source = ImageSource::Cluster;
                 set_pin(
@@ -201,40 +203,40 @@ impl Pinning {
         }
     }
 
-    fn looks_up(self, view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
-        if self != Pinning::Restart && pushed_for(view, spec, service).is_some() {
+    fn resolves_tag(self, view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
+        if self != PinMode::Restart && pushed_for(view, spec, service).is_some() {
             return false;
         }
         if !view.can_be_pinned(service) || services_of_job(spec, service).next().is_some() {
             return false;
         }
-        let before = active_service(view, spec, name);
-        if self == Pinning::Restart {
+        let previous = active_service(view, spec, name);
+        if self == PinMode::Restart {
             // A first pinned digest would look like a new image and trigger the migrations. During a rollback, a new
             // image would run without migrations.
-            if is_rolling_back(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
+            if is_rolling_back(view, spec) || previous.is_none_or(|previous| previous.container.digest.is_none()) {
                 return false;
             }
         }
         match (service.pull_policy, self) {
             (PullPolicy::Never, _) => false,
-            (_, Pinning::Pull) | (PullPolicy::Always, Pinning::Apply) => true,
+            (_, PinMode::Pull) | (PullPolicy::Always, PinMode::Apply) => true,
             // The nodes may have a local image with this name. However, a new database must not get a different image
             // on each node.
             (PullPolicy::Missing, _) => has_floating_version(service) && starts_empty(view, spec, name, service),
-            (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, before),
+            (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, previous),
         }
     }
 
     /// Returns the warning for a service whose tag could not be resolved or, with `--pull`, the error.
-    fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> ImageError {
+    fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, reason: &str) -> ImageError {
         let image = service.container.image.clone();
         let noun = if service.sandbox.is_some() { "template" } else { "service" };
-        let why = why.to_owned();
+        let reason = reason.to_owned();
         match (self, service.container.digest.clone()) {
-            (Pinning::Pull, _) => ImageError::LookupFailed { service: name.clone(), image, why },
-            (_, Some(digest)) => ImageError::KeepsPinnedDigest { noun, service: name.clone(), image, digest, why },
-            (_, None) => ImageError::Unpinned { noun, service: name.clone(), image, why },
+            (PinMode::Pull, _) => ImageError::LookupFailed { service: name.clone(), image, reason },
+            (_, Some(digest)) => ImageError::KeepsPinnedDigest { noun, service: name.clone(), image, digest, reason },
+            (_, None) => ImageError::Unpinned { noun, service: name.clone(), image, reason },
         }
     }
 }
@@ -244,9 +246,9 @@ impl Pinning {
 fn starts_empty(view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
     let is_external =
         |mount: &Mount| matches!(mount, Mount::Volume { source, .. } if !spec.is_self_contained_volume(source));
-    let has_outside_data =
+    let has_external_data =
         service.container.mounts.iter().any(is_external) || service.data_paths().any(|(_, is_written)| is_written);
-    !has_outside_data && predecessor(view, spec, name).is_none() && written_copies(view, spec, name).next().is_none()
+    !has_external_data && predecessor(view, spec, name).is_none() && written_copies(view, spec, name).next().is_none()
 }
 
 fn is_rolling_back(view: &View, spec: &DeploymentSpec) -> bool {
@@ -259,10 +261,14 @@ fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName)
 
 /// Returns the digest for a service whose tag could not be resolved: one that the active revision has pinned for that
 /// tag.
-fn fallback(view: &View, (spec, name): (&DeploymentSpec, &ServiceName), service: &ServiceSpec) -> Option<ImageInfo> {
-    let before = active_service(view, spec, name);
-    if !is_replaced(service, before) {
-        return pin_for(service, before?);
+fn fallback_pin(
+    view: &View,
+    (spec, name): (&DeploymentSpec, &ServiceName),
+    service: &ServiceSpec,
+) -> Option<ImageInfo> {
+    let previous = active_service(view, spec, name);
+    if !is_replaced(service, previous) {
+        return pin_for(service, previous?);
     }
     // An old image must not be mistaken for a freshly pulled one. The nodes pull the tag, and the rollout fails if they
     // cannot.
@@ -270,7 +276,8 @@ fn fallback(view: &View, (spec, name): (&DeploymentSpec, &ServiceName), service:
         return None;
     }
     // The containers are replaced anyway, so a digest that was pinned at their first pull can become part of the spec.
-    let mut others = before.map(|before| (name, before)).into_iter().chain(&view.active_spec(&spec.name)?.services);
+    let mut others =
+        previous.map(|previous| (name, previous)).into_iter().chain(&view.active_spec(&spec.name)?.services);
     others.find_map(|(name, other)| pin_for(service, &view.with_late_pin((&spec.name, name), other)))
 }
 
@@ -281,25 +288,25 @@ fn services_of_job<'s>(
     job: &'s ServiceSpec,
 ) -> impl Iterator<Item = (&'s ServiceName, &'s ServiceSpec)> {
     spec.services.iter().filter(|(name, service)| {
-        let belongs_to_it = job.job.as_ref().is_some_and(|job| job.copy_of.as_ref().is_none_or(|of| of == *name));
-        belongs_to_it && service.job.is_none() && service.container.image == job.container.image
+        let runs_for_service = job.job.as_ref().is_some_and(|job| job.copy_of.as_ref().is_none_or(|of| of == *name));
+        runs_for_service && service.job.is_none() && service.container.image == job.container.image
     })
 }
 
 /// Gives jobs the pinned digests of their services. A migration must come from the revision that it precedes, never
 /// from a newer image.
-fn follow_services(view: &View, requested: &DeploymentSpec, spec: &mut DeploymentSpec) {
+fn pin_jobs(view: &View, requested: &DeploymentSpec, spec: &mut DeploymentSpec) {
     for (name, job) in requested.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
         let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {
             active_service(view, requested, name)
-                .is_none_or(|before| before.container.digest != service.container.digest)
+                .is_none_or(|previous| previous.container.digest != service.container.digest)
         };
         let is_changed = is_replaced(job, active_service(view, requested, name));
-        let mut followed = services_of_job(spec, job).find(has_new_pin);
-        if followed.is_none() && is_changed {
-            followed = services_of_job(spec, job).next();
+        let mut source = services_of_job(spec, job).find(has_new_pin);
+        if source.is_none() && is_changed {
+            source = services_of_job(spec, job).next();
         }
-        if let Some(pin) = followed.map(|(_, service)| pin_for(job, service))
+        if let Some(pin) = source.map(|(_, service)| pin_for(job, service))
             && let Some(job) = spec.services.get_mut(name)
         {
             set_pin(job, pin);
@@ -308,12 +315,12 @@ fn follow_services(view: &View, requested: &DeploymentSpec, spec: &mut Deploymen
 }
 
 /// Whether a service gets new containers even if its image is unchanged.
-fn is_replaced(service: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
-    let Some(before) = before else { return true };
+fn is_replaced(service: &ServiceSpec, previous: Option<&ServiceSpec>) -> bool {
+    let Some(previous) = previous else { return true };
     // Manifests have no restart count, and an apply keeps the active revision's count.
-    let mut same_image = ServiceSpec { restarts: service.restarts.max(before.restarts), ..service.clone() };
-    set_pin(&mut same_image, pin_for(service, before));
-    same_image.hash() != before.hash()
+    let mut same_image = ServiceSpec { restarts: service.restarts.max(previous.restarts), ..service.clone() };
+    set_pin(&mut same_image, pin_for(service, previous));
+    same_image.hash() != previous.hash()
 }
 
 /// Returns the pinned digest of `other`, if `service` can use it.
@@ -350,23 +357,26 @@ fn check_architecture(
     let reject = |mismatch| {
         let image = service.container.image.clone();
         let built_for = service.architectures.clone();
-        Err(ImageError::WrongArchitecture { service: name.clone(), image, built_for, misfit: mismatch }.into())
+        Err(ImageError::WrongArchitecture { service: name.clone(), image, built_for, mismatch }.into())
     };
-    let is_listed = |node: &Node| match &service.placement {
+    let is_in_hosts = |node: &Node| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(&node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => true,
     };
-    let is_allowed = |node: &&Node| is_listed(node) && service.node_rules.unmet_by(node).is_none();
-    let of_nodes = BTreeSet::from_iter(view.list::<Node>().filter(is_allowed).map(|node| node.architecture.as_str()));
-    if !of_nodes.is_empty() && !of_nodes.iter().any(|architecture| service.runs_on(architecture)) {
+    let is_allowed = |node: &&Node| is_in_hosts(node) && service.node_rules.unmet_by(node).is_none();
+    let node_architectures =
+        BTreeSet::from_iter(view.list::<Node>().filter(is_allowed).map(|node| node.architecture.as_str()));
+    if !node_architectures.is_empty() && !node_architectures.iter().any(|architecture| service.runs_on(architecture)) {
         return reject(ArchitectureMismatch::AllNodes {
-            architectures: of_nodes.into_iter().map(str::to_owned).collect(),
+            architectures: node_architectures.into_iter().map(str::to_owned).collect(),
         });
     }
-    let unfit = view.list::<Node>().filter(is_allowed).filter(|node| !service.runs_on(&node.architecture));
-    for Node { id, hostname, architecture, .. } in unfit {
-        let mut here = view.on_node::<ReplicaDesired>(*id);
-        let Some(replica) = here.find(|replica| replica.deployment == *deployment && replica.service == *name) else {
+    let incompatible = view.list::<Node>().filter(is_allowed).filter(|node| !service.runs_on(&node.architecture));
+    for Node { id, hostname, architecture, .. } in incompatible {
+        let mut local_replicas = view.on_node::<ReplicaDesired>(*id);
+        let Some(replica) =
+            local_replicas.find(|replica| replica.deployment == *deployment && replica.service == *name)
+        else {
             continue;
         };
         // Such replicas would be removed without a replacement, before any health verification.

@@ -47,11 +47,11 @@ pub fn label_node(
         node.labels.remove(name);
         node.labels.extend(value.clone().map(|value| (name.clone(), value)));
     }
-    let is_plain = |text: &str| {
+    let is_valid = |text: &str| {
         (1..=MAX_LABEL_BYTES).contains(&text.len())
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
     };
-    if node.labels.len() > MAX_LABELS || !node.labels.iter().all(|(name, value)| is_plain(name) && is_plain(value)) {
+    if node.labels.len() > MAX_LABELS || !node.labels.iter().all(|(name, value)| is_valid(name) && is_valid(value)) {
         return Err(NodeError::BadLabels { max: MAX_LABELS, max_bytes: MAX_LABEL_BYTES }.into());
     }
     let key = node.id.to_string();

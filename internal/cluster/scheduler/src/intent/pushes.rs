@@ -21,7 +21,7 @@ pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &Se
 /// Validates a push before its layers are uploaded.
 ///
 /// Errors: `validation_failed` for a name that is not a tag; `request_too_large`.
-pub fn validate_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
+pub fn validate_push(view: &View, image: &str, requester: &Requester) -> Result<(), UserError> {
     let container = jaco_types::ContainerSpec { image: image.to_owned(), ..Default::default() };
     if image.len() > 255
         || !container.is_tag_reference()
@@ -29,9 +29,9 @@ pub fn validate_push(view: &View, image: &str, by: &Requester) -> Result<(), Use
     {
         return Err(ImageError::NoTag(image.to_owned()).into());
     }
-    let is_new = view.pushes_of(image).iter().all(|push| push.identity != by.identity);
-    if is_new && view.list::<PushedImage>().filter(|push| push.identity == by.identity).count() >= MAX_TAGS {
-        return Err(ImageError::TooManyTags { identity: by.identity.clone(), limit: MAX_TAGS }.into());
+    let is_new = view.pushes_of(image).iter().all(|push| push.identity != requester.identity);
+    if is_new && view.list::<PushedImage>().filter(|push| push.identity == requester.identity).count() >= MAX_TAGS {
+        return Err(ImageError::TooManyTags { identity: requester.identity.clone(), limit: MAX_TAGS }.into());
     }
     Ok(())
 }
@@ -40,20 +40,20 @@ pub fn validate_push(view: &View, image: &str, by: &Requester) -> Result<(), Use
 pub fn push_image(
     view: &View,
     (image, pushed): (&str, ImageInfo),
-    by: &Requester,
+    requester: &Requester,
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
-    validate_push(view, image, by)?;
-    let mut transaction = Transaction::new(by.identity.as_str());
+    validate_push(view, image, requester)?;
+    let mut transaction = Transaction::new(requester.identity.as_str());
     transaction.within_quota(Growth::default());
     transaction.audit("image_push", [("image", image), ("digest", pushed.digest.as_str())]).put(PushedImage {
         image: image.to_owned(),
         digest: pushed.digest,
         architectures: pushed.architectures,
-        identity: by.identity.clone(),
-        role: by.permissions.role,
-        allows_privileged: by.permissions.allows_privileged,
-        deployments: by.deployments.clone(),
+        identity: requester.identity.clone(),
+        role: requester.permissions.role,
+        allows_privileged: requester.permissions.allows_privileged,
+        deployments: requester.deployments.clone(),
         pushed_at_ms: now_ms,
     });
     Ok(transaction)
@@ -63,17 +63,21 @@ pub fn push_image(
 /// permissions are kept.
 ///
 /// Errors: `validation_failed` if there is no push to remove.
-pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transaction, UserError> {
+pub fn remove_image(view: &View, image: &str, requester: &Requester) -> Result<Transaction, UserError> {
     let mut pushes = view.pushes_of(image);
-    pushes.retain(|push| push.is_within(&by.deployments) && by.permissions.covers(push.pusher().permissions));
+    pushes.retain(|push| {
+        push.is_within(&requester.deployments) && requester.permissions.covers(push.pusher().permissions)
+    });
     if pushes.is_empty() {
-        return Err(ImageError::NothingToRemove { identity: by.identity.clone(), image: image.to_owned() }.into());
+        return Err(
+            ImageError::NothingToRemove { identity: requester.identity.clone(), image: image.to_owned() }.into()
+        );
     }
-    Ok(forget_pushes(view, &pushes, &by.identity))
+    Ok(delete_pushes(view, &pushes, &requester.identity))
 }
 
 /// Deletes the records of these pushes, unless one of them has changed.
-pub fn forget_pushes(view: &View, pushes: &[&PushedImage], identity: &str) -> Transaction {
+pub fn delete_pushes(view: &View, pushes: &[&PushedImage], identity: &str) -> Transaction {
     let mut transaction = Transaction::new(identity);
     for push in pushes {
         let key = push.key();

@@ -3,7 +3,7 @@
 use jaco_state::{Transaction, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Requester, RevisionKind, UserError};
 
-use super::pending::{keep_counts, pending_deployment};
+use super::pending::{keep_replica_counts, pending_deployment};
 use super::{
     AllowedBinds, authorize_host_access, authorize_scope, claims, find_deployment, growth, host_access, networks,
     routes,
@@ -32,12 +32,13 @@ pub fn rollback(
     view: &View,
     name: &DeploymentName,
     to: Option<u64>,
-    by: &Requester,
+    requester: &Requester,
     now_ms: u64,
 ) -> Result<RolledBack, UserError> {
     let deployment = find_deployment(view, name)?;
-    let knows_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    let default_target = if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision };
+    let records_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
+    let default_target =
+        if records_outcomes { deployment.previous_working_revision() } else { deployment.previous_revision };
     let active = deployment.active_revision;
     let Some(target) = to.or(default_target) else {
         return Err(DeploymentError::NoEarlierRevision { name: name.clone(), active }.into());
@@ -46,26 +47,26 @@ pub fn rollback(
     let Some(revision) = view.get::<DeploymentRevision>(&key) else {
         return Err(DeploymentError::NoSuchRevision { name: name.clone(), revision: target }.into());
     };
-    authorize_scope(view, &revision.spec, by)?;
-    let admitted = authorize_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
+    authorize_scope(view, &revision.spec, requester)?;
+    let admitted = authorize_host_access(&revision.spec, requester, &AllowedBinds::of(view))?;
 
-    let mut transaction = Transaction::new(by.identity.as_str());
+    let mut transaction = Transaction::new(requester.identity.as_str());
     transaction.within_quota(growth::of_rollback(view, deployment, &revision.spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<DeploymentRevision>(key.as_str(), view.version::<DeploymentRevision>(&key));
     reactivate(&mut transaction, view, &revision.spec)?;
-    let limited_binds = !by.permissions.has_host_access();
+    let limited_binds = !requester.permissions.has_host_access();
     transaction.put(DeploymentRevision {
-        identity: by.identity.clone(),
+        identity: requester.identity.clone(),
         applied_at_ms: now_ms,
         kind: RevisionKind::Rollback,
         limited_binds,
         ..revision.clone()
     });
     let rolled_back = pending_deployment(view, Some(deployment), &revision.spec, target, RevisionKind::Rollback);
-    transaction.put(keep_counts(view, rolled_back, &revision.spec));
+    transaction.put(keep_replica_counts(view, rolled_back, &revision.spec));
     transaction.audit("rollback", [("deployment", name.to_string()), ("revision", target.to_string())]);
-    host_access::audit(&mut transaction, name, by, admitted);
+    host_access::audit(&mut transaction, name, requester, admitted);
     Ok(RolledBack { transaction, revision: target, previous_revision: active })
 }
 
@@ -75,7 +76,7 @@ pub(super) fn reactivate(transaction: &mut Transaction, view: &View, spec: &Depl
     super::projects::check(transaction, view, spec)?;
     networks::check(transaction, view, spec)?;
     super::sandboxes::check(transaction, view, spec)?;
-    claims::reconcile(transaction, view, &spec.name, &claims::wanted(spec))?;
+    claims::reconcile(transaction, view, &spec.name, &claims::desired_claims(spec))?;
     routes::replace(transaction, view, &spec.name, Some(spec));
     Ok(())
 }

@@ -33,7 +33,7 @@ struct Transition {
     reason: String,
     /// The amount added to the deployment's attempt counter. A failed health verification counts only in the attempt in
     /// which it was reported.
-    new_attempts: u64,
+    attempt_increment: u64,
 }
 
 pub(super) fn check_level(view: &View) -> Result<(), MissingFeature> {
@@ -41,8 +41,8 @@ pub(super) fn check_level(view: &View) -> Result<(), MissingFeature> {
 }
 
 pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    let mut listing_peers = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
-    if let Some((name, _)) = listing_peers.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
+    let mut using_peer_list = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
+    if let Some((name, _)) = using_peer_list.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
         return Err(ServiceError::TooManyPeers(name.clone()).into());
     }
     if spec.needs_probes_level() && !view.cluster().is_some_and(ClusterMeta::has_probes) {
@@ -58,13 +58,13 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
 }
 
 /// Begins a command's transaction. The requester needs permission to run the containers that the command results in.
-fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> Result<Transaction, UserError> {
+fn begin(view: &View, name: &DeploymentName, revision: u64, requester: &Requester) -> Result<Transaction, UserError> {
     check_level(view)?;
     if let Some(spec) = view.spec(name, revision) {
-        super::authorize_scope(view, spec, by)?;
-        authorize_host_access(spec, by, &AllowedBinds::of(view))?;
+        super::authorize_scope(view, spec, requester)?;
+        authorize_host_access(spec, requester, &AllowedBinds::of(view))?;
     }
-    let mut transaction = Transaction::new(by.identity.as_str());
+    let mut transaction = Transaction::new(requester.identity.as_str());
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     Ok(transaction)
 }
@@ -73,12 +73,12 @@ fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> R
 ///
 /// Errors: `deployment_not_found`; `privilege_denied`; `conflict` if no rollout is open; `no_previous_revision` if
 /// there is no revision to roll back to.
-pub fn command_rollouts(
+pub fn run_rollout_command(
     view: &View,
     name: &DeploymentName,
     service: Option<&ServiceName>,
     command: RolloutCommand,
-    by: &Requester,
+    requester: &Requester,
 ) -> Result<Transaction, UserError> {
     let deployment = find_deployment(view, name)?;
     let active = deployment.active_revision;
@@ -89,40 +89,43 @@ pub fn command_rollouts(
         |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
     let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_selected).collect();
     let first = *open.first().ok_or_else(|| RolloutError::NoneInProgress(name.clone()))?;
-    let Transition { event, state, reason, new_attempts } = match command {
+    let Transition { event, state, reason, attempt_increment } = match command {
         RolloutCommand::Pause => Transition {
             event: "rollout_paused",
             state: RolloutState::Paused,
-            reason: format!("paused by {}; continue with `jaco rollout resume {name}` or a new apply", by.identity),
-            new_attempts: 0,
+            reason: format!(
+                "paused by {}; continue with `jaco rollout resume {name}` or a new apply",
+                requester.identity
+            ),
+            attempt_increment: 0,
         },
         RolloutCommand::Resume => Transition {
             event: "rollout_resumed",
             state: RolloutState::InProgress,
             reason: String::new(),
-            new_attempts: 1,
+            attempt_increment: 1,
         },
         RolloutCommand::Abort { .. } => {
-            let transaction = begin(view, name, deployment.outcomes.baseline.unwrap_or_default(), by)?;
+            let transaction = begin(view, name, deployment.outcomes.baseline.unwrap_or_default(), requester)?;
             return abort(
                 transaction,
                 view,
                 deployment,
                 Rollout {
-                    reason: format!("aborted by {}", by.identity),
-                    aborted_by: Some(by.identity.to_string()),
+                    reason: format!("aborted by {}", requester.identity),
+                    aborted_by: Some(requester.identity.to_string()),
                     ..first.clone()
                 },
             );
         }
     };
-    let mut transaction = begin(view, name, deployment.active_revision, by)?;
+    let mut transaction = begin(view, name, deployment.active_revision, requester)?;
     for rollout in open.into_iter().filter(|rollout| rollout.state != state) {
         transaction.check_unchanged::<Rollout>(rollout.key(), view.version::<Rollout>(&rollout.key()));
         transaction.put(Rollout { state, reason: reason.clone(), details: Default::default(), ..rollout.clone() });
     }
     // Every planner transaction checks this record, so one that was planned before a pause cannot commit after it.
-    transaction.put(Deployment { attempt: deployment.attempt + new_attempts, ..deployment.clone() });
+    transaction.put(Deployment { attempt: deployment.attempt + attempt_increment, ..deployment.clone() });
     transaction.audit(event, [("deployment", name.to_string()), ("revision", deployment.active_revision.to_string())]);
     Ok(transaction)
 }
@@ -168,7 +171,7 @@ pub fn run_job(
     view: &View,
     deployment: &DeploymentName,
     name: &ServiceName,
-    by: &Requester,
+    requester: &Requester,
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
     let record = find_deployment(view, deployment)?;
@@ -178,8 +181,8 @@ pub fn run_job(
     if service.stopped.is_some() {
         return Err(RolloutError::JobStopped { deployment: deployment.clone(), job: name.clone() }.into());
     }
-    let mut transaction = begin(view, deployment, record.active_revision, by)?;
-    let mut job = jobs::record(view, record, name);
+    let mut transaction = begin(view, deployment, record.active_revision, requester)?;
+    let mut job = jobs::job_record(view, record, name);
     let Some(number) = jobs::add_run(view, &mut job, spec, RunTrigger::Manual, now_ms) else {
         return Err(RolloutError::JobAlreadyRunning { deployment: deployment.clone(), job: name.clone() }.into());
     };

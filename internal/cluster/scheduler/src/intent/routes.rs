@@ -12,12 +12,12 @@ use crate::error::MissingFeature;
 
 /// Rejects routes and ports that a node running an older version would serve incorrectly.
 pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<(), MissingFeature> {
-    let is_new = |route: &RouteSpec| {
+    let needs_https_level = |route: &RouteSpec| {
         matches!(route.tls, RouteTls::Internal | RouteTls::Passthrough)
             || route.domain.wildcard_base().is_some()
             || route.options != RouteOptions::default()
     };
-    let needs_https = spec.routes.iter().any(is_new)
+    let needs_https = spec.routes.iter().any(needs_https_level)
         || ports_of(spec).iter().any(|port| is_ingress_port(port.protocol, port.host_port));
     if needs_https && !view.cluster().is_some_and(ClusterMeta::has_https) {
         return Err(MissingFeature::Https);
@@ -77,9 +77,9 @@ fn replace_records<'a, T: Stored + Clone + PartialEq + 'a>(
     for record in before {
         let key = record.key();
         match after.remove(&key) {
-            Some(wanted) if wanted == *record => {}
-            Some(wanted) => {
-                transaction.put(wanted);
+            Some(desired) if desired == *record => {}
+            Some(desired) => {
+                transaction.put(desired);
             }
             None => {
                 transaction.delete::<T>(key);

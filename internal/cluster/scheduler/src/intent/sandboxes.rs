@@ -32,7 +32,7 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
             view.active_spec(&other.deployment).is_some_and(|spec| spec.is_sandbox_template(&other.service));
         if other_is_for_sandboxes || spec.is_sandbox_template(&own.service) {
             return Err(ClaimError::SandboxDomain {
-                own: own.domain.clone(),
+                domain: own.domain.clone(),
                 other: other.domain.clone(),
                 owner: other.deployment.clone(),
             });
@@ -63,10 +63,11 @@ fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> 
     if spec.sandbox_templates().next().is_none() {
         return Ok(());
     }
-    let kept = view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.sandbox_templates());
-    let mut by_key = BTreeMap::from_iter(kept.map(|(.., template)| (template.egress.key(), &template.egress)));
-    let none = Egress::default();
-    by_key.insert(none.key(), &none);
+    let stored_templates = view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.sandbox_templates());
+    let mut by_key =
+        BTreeMap::from_iter(stored_templates.map(|(.., template)| (template.egress.key(), &template.egress)));
+    let default_egress = Egress::default();
+    by_key.insert(default_egress.key(), &default_egress);
     for (name, _, template) in spec.sandbox_templates() {
         if **by_key.entry(template.egress.key()).or_insert(&template.egress) != template.egress {
             return Err(ClaimError::EgressBridgeCollision(name.clone()));

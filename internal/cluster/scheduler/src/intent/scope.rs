@@ -25,53 +25,53 @@ pub use images::{authorize_image_names, authorize_unpinned_images, forbidden_rep
 /// other deployments.
 ///
 /// Errors: `permission_denied` with the key in `details.field`; those of [`authorize_host_access`].
-pub fn authorize_scope(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
-    let scope = ScopeCheck::of(view, spec, by)?;
-    crate::previews::validate(view, spec, by)?;
+pub fn authorize_scope(view: &View, spec: &DeploymentSpec, requester: &Requester) -> Result<(), UserError> {
+    let scope = ScopeCheck::of(view, spec, requester)?;
+    crate::previews::validate(view, spec, requester)?;
     let Some(scope) = scope else { return Ok(()) };
-    authorize_host_access(spec, by, &AllowedBinds::of(view))?;
-    scope.check().map_err(|violation| violation.to_user_error(by))
+    authorize_host_access(spec, requester, &AllowedBinds::of(view))?;
+    scope.check().map_err(|violation| violation.to_user_error(requester))
 }
 
 /// A scoped requester's spec and the cluster state to check it against.
 struct ScopeCheck<'a> {
     view: &'a View,
     spec: &'a DeploymentSpec,
-    by: &'a Requester,
+    requester: &'a Requester,
 }
 
 impl<'a> ScopeCheck<'a> {
     /// Returns `None` for an unscoped requester.
-    fn of(view: &'a View, spec: &'a DeploymentSpec, by: &'a Requester) -> Result<Option<Self>, UserError> {
-        by.deployments.check(&by.identity, spec.name.as_str())?;
-        if !by.deployments.is_limited() {
+    fn of(view: &'a View, spec: &'a DeploymentSpec, requester: &'a Requester) -> Result<Option<Self>, UserError> {
+        requester.deployments.check(&requester.identity, spec.name.as_str())?;
+        if !requester.deployments.is_limited() {
             return Ok(None);
         }
-        Ok(Some(ScopeCheck { view, spec, by }))
+        Ok(Some(ScopeCheck { view, spec, requester }))
     }
 
     /// Returns the active specs within the scope. The requester can already access whatever these specs use, by running
     /// a command in their containers. A preview may run its original's images.
     fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
-        let limit = &self.by.deployments;
-        limit.names().chain(limit.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
+        let scope = &self.requester.deployments;
+        scope.names().chain(scope.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
     }
 
     fn check(&self) -> Result<(), ScopeViolation> {
         // Everything that a preview shares was granted by its original.
         if self.spec.preview.is_some() {
-            return self.container_names();
+            return self.check_container_names();
         }
-        self.secrets()?;
-        self.preview_rules()?;
-        self.networks()?;
-        self.volumes()?;
+        self.check_secrets()?;
+        self.check_preview_rules()?;
+        self.check_networks()?;
+        self.check_volumes()?;
         self.binds()?;
-        self.container_names()?;
+        self.check_container_names()?;
         self.spec.routes.iter().try_for_each(|route| self.route(route))
     }
 
-    fn secrets(&self) -> Result<(), ScopeViolation> {
+    fn check_secrets(&self) -> Result<(), ScopeViolation> {
         for name in self.spec.external_secrets() {
             if !self.granted().flat_map(DeploymentSpec::external_secrets).any(|granted| granted == name) {
                 return Err(ScopeViolation::Secret(name.clone()));
@@ -81,15 +81,16 @@ impl<'a> ScopeCheck<'a> {
     }
 
     /// Checks the preview rules, because the deployment's previews would gain access to whatever the rules name.
-    fn preview_rules(&self) -> Result<(), ScopeViolation> {
-        let Some(wanted) = &self.spec.preview_rules else { return Ok(()) };
+    fn check_preview_rules(&self) -> Result<(), ScopeViolation> {
+        let Some(requested) = &self.spec.preview_rules else { return Ok(()) };
         let granted =
             self.view.active_spec(&self.spec.name).and_then(|active| active.preview_rules.clone()).unwrap_or_default();
-        let has_new_secret = wanted.secrets.values().any(|name| !granted.secrets.values().any(|known| known == name));
-        let has_new_domain = wanted.domain.is_some() && wanted.domain != granted.domain;
+        let has_new_secret =
+            requested.secrets.values().any(|name| !granted.secrets.values().any(|known| known == name));
+        let has_new_domain = requested.domain.is_some() && requested.domain != granted.domain;
         let has_new_network =
-            wanted.networks.values().any(|name| !granted.networks.values().any(|known| known == name));
-        let has_new_data = !wanted.paths.is_subset(&granted.paths) || !wanted.volumes.is_subset(&granted.volumes);
+            requested.networks.values().any(|name| !granted.networks.values().any(|known| known == name));
+        let has_new_data = !requested.paths.is_subset(&granted.paths) || !requested.volumes.is_subset(&granted.volumes);
         if has_new_secret || has_new_domain || has_new_network || has_new_data {
             return Err(ScopeViolation::PreviewRules);
         }
@@ -97,9 +98,9 @@ impl<'a> ScopeCheck<'a> {
     }
 
     /// Checks external networks, because a new DNS name on one could intercept the connections of its other members.
-    fn networks(&self) -> Result<(), ScopeViolation> {
+    fn check_networks(&self) -> Result<(), ScopeViolation> {
         let granted: Vec<_> = self.granted().flat_map(external_names).collect();
-        match external_names(self.spec).into_iter().find(|wanted| !granted.contains(wanted)) {
+        match external_names(self.spec).into_iter().find(|requested| !granted.contains(requested)) {
             Some((network, name)) => {
                 Err(ScopeViolation::NameInNetwork { network: network.clone(), name: name.to_owned() })
             }
@@ -109,21 +110,21 @@ impl<'a> ScopeCheck<'a> {
 
     /// Checks volume names. Claims are deleted with their deployment but volumes are not, so the copy records determine
     /// whose data a name refers to.
-    fn volumes(&self) -> Result<(), ScopeViolation> {
+    fn check_volumes(&self) -> Result<(), ScopeViolation> {
         let name = &self.spec.name;
         for key in self.spec.volumes.keys() {
-            let wanted = self.spec.volume_pattern(key);
-            if self.granted().any(|spec| spec.volumes.keys().any(|key| spec.volume_pattern(key) == wanted)) {
+            let requested = self.spec.volume_pattern(key);
+            if self.granted().any(|spec| spec.volumes.keys().any(|key| spec.volume_pattern(key) == requested)) {
                 continue;
             }
             let prefixes = [format!("jaco_{name}_"), format!("{name}_"), format!("{name}-")];
-            if !prefixes.iter().any(|prefix| jaco_types::given_volume_name(&wanted).starts_with(prefix)) {
-                return Err(ScopeViolation::ForeignVolumeName { volume: wanted, deployment: name.clone() });
+            if !prefixes.iter().any(|prefix| jaco_types::declared_volume_name(&requested).starts_with(prefix)) {
+                return Err(ScopeViolation::ForeignVolumeName { volume: requested, deployment: name.clone() });
             }
             let mut foreign =
-                self.view.list::<VolumeCopy>().filter(|copy| !self.by.deployments.allows(&copy.deployment));
+                self.view.list::<VolumeCopy>().filter(|copy| !self.requester.deployments.allows(&copy.deployment));
             if foreign.any(|copy| self.spec.is_volume_of(key, &copy.volume)) {
-                return Err(ScopeViolation::TakenVolume(wanted));
+                return Err(ScopeViolation::TakenVolume(requested));
             }
         }
         Ok(())
@@ -131,12 +132,12 @@ impl<'a> ScopeCheck<'a> {
 
     /// Checks bind mounts, because the paths that nodes allow are the same for all deployments.
     fn binds(&self) -> Result<(), ScopeViolation> {
-        for wanted in binds(self.spec) {
-            let path = wanted.path;
-            if !wanted.writes && is_time_zone_path(path) {
+        for requested in binds(self.spec) {
+            let path = requested.path;
+            if !requested.writes && is_time_zone_path(path) {
                 continue;
             }
-            if !self.granted().flat_map(binds).any(|granted| granted.covers(wanted)) {
+            if !self.granted().flat_map(binds).any(|granted| granted.covers(requested)) {
                 return Err(ScopeViolation::Bind(path.to_owned()));
             }
         }
@@ -145,8 +146,8 @@ impl<'a> ScopeCheck<'a> {
 
     /// Checks container names, because claims do not cover every possible replica id, such as those of global replicas,
     /// standby replicas and job runs.
-    fn container_names(&self) -> Result<(), ScopeViolation> {
-        let foreign = self.view.list::<Deployment>().filter(|other| !self.by.deployments.allows(&other.name));
+    fn check_container_names(&self) -> Result<(), ScopeViolation> {
+        let foreign = self.view.list::<Deployment>().filter(|other| !self.requester.deployments.allows(&other.name));
         let taken: Vec<String> =
             foreign.filter_map(|other| self.view.active_spec(&other.name)).flat_map(id_prefixes).collect();
         let names = |spec: &'a DeploymentSpec| {
@@ -165,26 +166,28 @@ impl<'a> ScopeCheck<'a> {
 
     /// Checks a route. A domain belongs to the deployments that serve it or, if none does, to those that serve its
     /// nearest parent domain. A deployment's preview domain counts as served by that deployment.
-    fn route(&self, wanted: &RouteSpec) -> Result<(), ScopeViolation> {
-        let is_own = |route: &Route| self.by.deployments.allows(&route.deployment);
-        if self.view.get::<Route>(&Route::key_of(&wanted.domain, &wanted.path)).is_some_and(is_own) {
+    fn route(&self, requested: &RouteSpec) -> Result<(), ScopeViolation> {
+        let is_own = |route: &Route| self.requester.deployments.allows(&route.deployment);
+        if self.view.get::<Route>(&Route::key_of(&requested.domain, &requested.path)).is_some_and(is_own) {
             return Ok(());
         }
         let served = self.view.list::<Route>().map(|route| (zone(&route.domain), &route.deployment));
-        let of_previews = self.view.list::<Deployment>().filter_map(|deployment| {
+        let preview_zones = self.view.list::<Deployment>().filter_map(|deployment| {
             let rules = self.view.active_spec(&deployment.name)?.preview_rules.as_ref()?;
             Some((zone(rules.domain.as_ref()?), &deployment.name))
         });
-        let above = Vec::from_iter(served.chain(of_previews).filter(|(zone, _)| wanted.domain.is_within(zone)));
-        let nearest = above.iter().map(|(zone, _)| zone.len()).max();
-        let is_foreign =
-            above.iter().any(|(zone, owner)| Some(zone.len()) == nearest && !self.by.deployments.allows(owner));
+        let enclosing =
+            Vec::from_iter(served.chain(preview_zones).filter(|(zone, _)| requested.domain.is_within(zone)));
+        let nearest = enclosing.iter().map(|(zone, _)| zone.len()).max();
+        let is_foreign = enclosing
+            .iter()
+            .any(|(zone, owner)| Some(zone.len()) == nearest && !self.requester.deployments.allows(owner));
         // A wildcard would obtain a certificate for its subdomains, and receive their requests whenever they have no
         // route.
         let covers_foreign =
-            self.view.list::<Route>().any(|route| !is_own(route) && wanted.domain.covers(&route.domain));
+            self.view.list::<Route>().any(|route| !is_own(route) && requested.domain.covers(&route.domain));
         if is_foreign || covers_foreign {
-            return Err(ScopeViolation::Route { domain: wanted.domain.clone(), path: wanted.path.to_string() });
+            return Err(ScopeViolation::Route { domain: requested.domain.clone(), path: requested.path.to_string() });
         }
         Ok(())
     }

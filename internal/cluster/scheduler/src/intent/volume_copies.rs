@@ -12,7 +12,7 @@ use jaco_types::{
 use crate::cluster::{Availability, Cluster};
 use crate::data::awaited::replacement_on;
 use crate::data::{
-    diverged, has_templated_name, is_listed, is_unassigned, mounts, node_name, renamed_on, writers_without_copy,
+    diverged, has_templated_name, is_in_hosts, is_unassigned, mounts, node_name, renamed_on, writers_without_copy,
 };
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
@@ -23,7 +23,7 @@ pub struct CopyChoice {
     /// The Docker volume name.
     pub volume: String,
     /// The copy to continue with, as listed by its node.
-    pub take: Option<VolumeCopy>,
+    pub selected: Option<VolumeCopy>,
     /// The copy to abandon, if there are several candidates.
     pub instead_of: Option<AbandonedCopy>,
     /// The nodes that responded and do not have the volume.
@@ -38,7 +38,7 @@ pub enum AbandonedCopy {
         /// The copy's node.
         node: NodeId,
         /// The time of the backup, in milliseconds since the Unix epoch.
-        saved_at_ms: u64,
+        backup_time_ms: u64,
     },
     /// The node name that the operator entered.
     Named(String),
@@ -67,14 +67,18 @@ pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &Vol
 /// its new node. A single transaction ensures that one host's volumes cannot end up on two nodes.
 ///
 /// Errors: `conflict` if an operator has abandoned one of the copies in the meantime.
-pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &str) -> Result<Transaction, UserError> {
+pub fn adopt_restored_copies(
+    view: &View,
+    restored: &[(&VolumeCopy, NodeId)],
+    actor: &str,
+) -> Result<Transaction, UserError> {
     let mut transaction = Transaction::new(actor);
     let mut replicas = BTreeSet::new();
     for (lost, node) in restored {
         let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore()) else {
             return Err(CopyError::NotAwaited { name: lost.name() }.into());
         };
-        check_keeps_volumes(view, *node)?;
+        check_volumes_not_abandoned(view, *node)?;
         transaction.check_unchanged::<VolumeCopy>(lost.key(), view.version::<VolumeCopy>(&lost.key()));
         transaction.delete::<VolumeCopy>(lost.key());
         put_newest(&mut transaction, view, replacement_on(view, lost, *node));
@@ -90,7 +94,7 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
 }
 
 /// Deletes the record of a copy that no longer exists. Returns `None` if there is no record.
-pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Option<Transaction> {
+pub fn delete_copy_record(view: &View, volume: &str, node: NodeId, actor: &str) -> Option<Transaction> {
     let mut transaction = Transaction::new(actor);
     let key = VolumeCopy::key_of(volume, node);
     transaction.check_version::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key)?).delete::<VolumeCopy>(key);
@@ -99,16 +103,16 @@ pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Opti
 
 /// Whether a replica will start on its node again: it is not a finished job run, and the active revision's `hosts`
 /// allow the node.
-fn belongs_there(view: &View, replica: &ReplicaDesired) -> bool {
+fn stays_on_node(view: &View, replica: &ReplicaDesired) -> bool {
     let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
-    replica.role != ReplicaRole::EndedRun && service.is_some_and(|service| is_listed(view, service, replica.node))
+    replica.role != ReplicaRole::EndedRun && service.is_some_and(|service| is_in_hosts(view, service, replica.node))
 }
 
 /// Checks that an operator has not abandoned a node's volumes. Data restored or selected on such a node would be
 /// abandoned immediately.
 ///
 /// Errors: `conflict`.
-pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
+pub fn check_volumes_not_abandoned(view: &View, node: NodeId) -> Result<(), UserError> {
     if !Cluster::new(view, &Default::default(), &Facts::default()).is_forced(node) {
         return Ok(());
     }
@@ -116,26 +120,30 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
 }
 
 /// Returns the writers for a copy that does not replace another. Errors: `conflict` if no replica would use the copy.
-fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
-    let writers = writers_without_copy(view, taken);
+fn first_writers(view: &View, selected_copy: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
+    let writers = writers_without_copy(view, selected_copy);
     // Replicas are placed on the only copy of a volume without placeholders even if they are not its writers.
-    let needs_writers = taken.is_host_path() || has_templated_name(view, taken) || may_be_named_after_node(view, taken);
+    let needs_writers = selected_copy.is_host_path()
+        || has_templated_name(view, selected_copy)
+        || may_be_named_after_node(view, selected_copy);
     if needs_writers && writers.is_empty() {
-        return Err(CopyError::NotMissing { name: taken.name() });
+        return Err(CopyError::NotMissing { name: selected_copy.name() });
     }
     Ok(writers)
 }
 
 /// Whether a deleted deployment's copy has the same name as a valid copy on another node, except for the hostname.
 /// Without a spec, there is no way to tell whether one is meant to replace the other.
-fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
-    if view.active_spec(&taken.deployment).is_some() {
+fn may_be_named_after_node(view: &View, selected_copy: &VolumeCopy) -> bool {
+    if view.active_spec(&selected_copy.deployment).is_some() {
         return false;
     }
     let host = |copy: &VolumeCopy| view.hostname(copy.node).map_or_else(|| copy.node.to_string(), ToString::to_string);
     view.list::<VolumeCopy>()
-        .filter(|valid| valid.deployment == taken.deployment && !valid.writers.is_empty())
-        .any(|valid| differ_only_in_hostname((&valid.volume, &host(valid)), (&taken.volume, &host(taken))))
+        .filter(|valid| valid.deployment == selected_copy.deployment && !valid.writers.is_empty())
+        .any(|valid| {
+            differ_only_in_hostname((&valid.volume, &host(valid)), (&selected_copy.volume, &host(selected_copy)))
+        })
 }
 
 /// Whether two volume names differ only in their hostnames, such as `data-node1` on `node1` and `data-node2` on
@@ -158,15 +166,16 @@ impl CopyChoice {
             return Err(MissingFeature::VolumeCopies.into());
         }
         let cluster = Cluster::new(view, &Default::default(), &Facts::default());
-        let taken = self.take.as_ref().map(|listed| view.copy_on(&self.volume, listed.node).unwrap_or(listed));
-        if let Some(taken) = taken.filter(|taken| !taken.writers.is_empty()) {
-            return Err(CopyError::AlreadyValid { host: node_name(view, taken.node) }.into());
+        let selected_copy =
+            self.selected.as_ref().map(|listed| view.copy_on(&self.volume, listed.node).unwrap_or(listed));
+        if let Some(selected_copy) = selected_copy.filter(|selected_copy| !selected_copy.writers.is_empty()) {
+            return Err(CopyError::AlreadyValid { host: node_name(view, selected_copy.node) }.into());
         }
         let mut transaction = Transaction::new(actor);
         let old = self.copy_to_abandon(view, &cluster)?;
-        if let Some(taken) = taken {
-            check_keeps_volumes(view, taken.node)?;
-            let key = taken.node.to_string();
+        if let Some(selected_copy) = selected_copy {
+            check_volumes_not_abandoned(view, selected_copy.node)?;
+            let key = selected_copy.node.to_string();
             transaction.check_unchanged::<NodeOperation>(&key, view.version::<NodeOperation>(&key));
         }
         if let Some(old) = old {
@@ -174,35 +183,43 @@ impl CopyChoice {
         }
         // If no writer is known, the operator may want to keep one of several copies, and abandons the others one by
         // one.
-        if taken.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
-            let left_behind = self.other_valid(view).filter(|other| is_unassigned(view, other));
+        if selected_copy.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
+            let left_behind = self.other_valid_copies(view).filter(|other| is_unassigned(view, other));
             left_behind.for_each(|other| put(&mut transaction, view, diverged(view, other, None)));
         }
-        if let Some(taken) = taken {
-            let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
+        if let Some(selected_copy) = selected_copy {
+            let writers = old.map_or_else(|| first_writers(view, selected_copy), |old| Ok(old.writers.clone()))?;
             let anonymous = view.anonymous_copy(&self.volume);
-            let kind = anonymous.unwrap_or(taken).kind.clone();
+            let kind = anonymous.unwrap_or(selected_copy).kind.clone();
             // A restored copy must not wait for its node's report, because the replica would start empty if the node
             // failed first.
             let is_restored = matches!(self.instead_of, Some(AbandonedCopy::Restored { .. }));
             // An anonymous volume or writable file mount binds its replica only while it is marked as written.
-            let is_written = taken.is_written || is_restored || anonymous.is_some() || taken.is_host_path();
-            let taken = VolumeCopy { writers, kind, is_written, ..taken.clone() };
-            put_newest(&mut transaction, view, if taken.owner().is_some() { taken.attached() } else { taken });
+            let is_written =
+                selected_copy.is_written || is_restored || anonymous.is_some() || selected_copy.is_host_path();
+            let selected_copy = VolumeCopy { writers, kind, is_written, ..selected_copy.clone() };
+            put_newest(
+                &mut transaction,
+                view,
+                if selected_copy.owner().is_some() { selected_copy.attached() } else { selected_copy },
+            );
         }
         let abandoned = old.map(|old| node_name(view, old.node));
-        let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", abandoned.clone())];
+        let hosts = [
+            ("host", selected_copy.map(|selected_copy| node_name(view, selected_copy.node))),
+            ("instead_of", abandoned.clone()),
+        ];
         let payload =
             hosts.into_iter().filter_map(|(name, host)| Some((name, host?))).chain([("volume", self.volume.clone())]);
-        transaction.audit(if taken.is_some() { "volume_use" } else { "volume_start_empty" }, payload);
+        transaction.audit(if selected_copy.is_some() { "volume_use" } else { "volume_start_empty" }, payload);
         Ok((transaction, abandoned))
     }
 
-    fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
+    fn other_valid_copies<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
         let volume = self.volume.clone();
         let anonymous = view.anonymous_copy(&self.volume);
-        let taken = self.take.as_ref().map(Stored::key);
-        let new_node = self.take.as_ref().map(|taken| taken.node);
+        let selected_copy = self.selected.as_ref().map(Stored::key);
+        let new_node = self.selected.as_ref().map(|selected_copy| selected_copy.node);
         let is_alternative = move |copy: &&VolumeCopy| {
             let renamed = new_node.and_then(|node| renamed_on(view, copy, node));
             renamed.as_ref().unwrap_or(copy).volume == volume
@@ -210,7 +227,7 @@ impl CopyChoice {
         };
         view.list::<VolumeCopy>()
             .filter(is_alternative)
-            .filter(move |copy| !copy.is_superseded() && Some(copy.key()) != taken)
+            .filter(move |copy| !copy.is_superseded() && Some(copy.key()) != selected_copy)
     }
 
     fn is_absent(&self, copy: &VolumeCopy) -> bool {
@@ -229,36 +246,42 @@ impl CopyChoice {
             }
         };
         let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
-        let mut found = Vec::from_iter(
-            self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
+        let mut candidates = Vec::from_iter(
+            self.other_valid_copies(view)
+                .filter(|copy| is_named(copy) && (self.selected.is_none() || !copy.writers.is_empty())),
         );
         // The other records of a host path belong to nodes whose containers only read it.
-        if found.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
-            found.retain(|copy| !copy.writers.is_empty());
+        if candidates.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
+            candidates.retain(|copy| !copy.writers.is_empty());
         }
-        if found.iter().any(is_missing) {
-            found.retain(is_missing);
+        if candidates.iter().any(is_missing) {
+            candidates.retain(is_missing);
         } else if self.instead_of.is_none()
-            && self.take.as_ref().is_some_and(|taken| !writers_without_copy(view, taken).is_empty())
+            && self.selected.as_ref().is_some_and(|selected_copy| !writers_without_copy(view, selected_copy).is_empty())
         {
             // A replica without a copy can adopt the selected one, so the per-node copies of other replicas need not be
             // abandoned.
-            found.retain(|copy| copy.volume == self.volume);
+            candidates.retain(|copy| copy.volume == self.volume);
         }
-        let has_several =
+        let has_several_replicas =
             |copy: &VolumeCopy| BTreeSet::from_iter(copy.writers.iter().map(|writer| writer.number)).len() > 1;
-        match found[..] {
+        match candidates[..] {
             // A forced drain may have moved one of the replicas here, and the operator may want to move only that
             // replica back.
-            [only] if self.take.is_some() && self.instead_of.is_none() && !is_missing(&only) && has_several(only) => {
+            [only]
+                if self.selected.is_some()
+                    && self.instead_of.is_none()
+                    && !is_missing(&only)
+                    && has_several_replicas(only) =>
+            {
                 Err(CopyError::Shared { host: node_name(view, only.node) })
             }
             [only] => Ok(Some(only)),
-            [] if self.take.is_some() && self.instead_of.is_none() => Ok(None),
+            [] if self.selected.is_some() && self.instead_of.is_none() => Ok(None),
             [] => Err(CopyError::NotFound),
             _ => {
-                let hosts = Vec::from_iter(found.iter().map(|copy| node_name(view, copy.node)));
-                let flag = if self.take.is_some() { "--instead-of" } else { "--node" };
+                let hosts = Vec::from_iter(candidates.iter().map(|copy| node_name(view, copy.node)));
+                let flag = if self.selected.is_some() { "--instead-of" } else { "--node" };
                 Err(CopyError::Ambiguous { hosts, flag })
             }
         }
@@ -276,9 +299,9 @@ impl CopyChoice {
             view.active_spec(&deployment.name)
                 .is_some_and(|spec| spec.services.keys().any(|name| view.has_data_in(spec, name, &old.volume)))
         });
-        let starts_empty = self.take.is_none();
-        let is_there = cluster.availability(old.node).is_alive() && !self.is_absent(old);
-        if starts_empty && is_there && !users.any(waits_for_data) {
+        let starts_empty = self.selected.is_none();
+        let is_present = cluster.availability(old.node).is_alive() && !self.is_absent(old);
+        if starts_empty && is_present && !users.any(waits_for_data) {
             let host = node_name(view, old.node);
             return Err(if old.is_host_path() {
                 CopyError::PathPresent { host }
@@ -290,7 +313,7 @@ impl CopyChoice {
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
         // The volume can be recreated empty on the same node, so the replicas stay there as its writers.
-        if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| belongs_there(view, replica)) {
+        if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| stays_on_node(view, replica)) {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());
         }
@@ -301,7 +324,7 @@ impl CopyChoice {
                 .delete::<VolumeCopy>(old.key());
         } else {
             let backup_ms = match self.instead_of {
-                Some(AbandonedCopy::Restored { saved_at_ms, .. }) => Some(saved_at_ms),
+                Some(AbandonedCopy::Restored { backup_time_ms, .. }) => Some(backup_time_ms),
                 Some(AbandonedCopy::Named(_)) | None => None,
             };
             put(transaction, view, diverged(view, old, backup_ms));

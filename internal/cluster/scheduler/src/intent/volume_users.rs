@@ -11,9 +11,9 @@ use crate::dependencies::colocated_services;
 
 /// Returns the services that must be co-located with a volume, directly or through each other.
 pub(super) fn services_bound_to(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
-    let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
-    let mut bound: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
-    while let Some((name, service)) = waiting.pop() {
+    let mut pending = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
+    let mut bound: BTreeSet<ServiceName> = pending.iter().map(|(name, _)| (*name).clone()).collect();
+    while let Some((name, service)) = pending.pop() {
         for (other_name, other) in &spec.services {
             let shares_volume =
                 || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
@@ -23,7 +23,7 @@ pub(super) fn services_bound_to(view: &View, spec: &DeploymentSpec, volume: &str
                     || colocated_services(other).contains(name))
             {
                 bound.insert(other_name.clone());
-                waiting.push((other_name, other));
+                pending.push((other_name, other));
             }
         }
     }
@@ -38,15 +38,15 @@ pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, vol
 /// Whether a service needs the copy on this node. The copy of a replica that was removed by scaling down does not
 /// count.
 pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
-    let mut here = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
-    if here.any(|copy| is_awaited_by(view, spec, name, copy)) {
+    let mut local_copies = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
+    if local_copies.any(|copy| is_awaited_by(view, spec, name, copy)) {
         return true;
     }
     let Some(service) = spec.services.get(name).filter(|service| service.reschedule != Reschedule::Always) else {
         return false;
     };
     let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
-    nodes_by_index(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
+    nodes_by_index(view, spec, name, volume).any(|(index, data_node)| data_node == node && index < replicas.max(1))
 }
 
 fn nodes_by_index(
@@ -63,5 +63,5 @@ fn nodes_by_index(
             .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
     };
     let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
-    data_locations(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
+    data_locations(view, spec, service, &mount).into_iter().map(|(index, data_node)| (index, data_node.node))
 }

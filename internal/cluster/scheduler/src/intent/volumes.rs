@@ -12,7 +12,7 @@ use jaco_types::{
 use super::volume_copies::{put, replace_copy, waits_for_data};
 use super::volume_users::services_bound_to;
 use crate::cluster::Cluster;
-use crate::data::{data_mounts, engine_name, mounts, own_key};
+use crate::data::{data_mounts, engine_name, mounts, service_entry_key};
 use crate::error::{MoveError, MoveObstacle};
 use crate::facts::Facts;
 
@@ -44,24 +44,25 @@ fn obstacle(
         Placement::Hosts(hosts) => !hosts.contains(&to.hostname),
         Placement::Global => true,
     };
-    let lacks =
-        |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
+    let lacks_path =
+        |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|stored| stored.has(path) != Some(true));
     // Each replica may have its own host path. The path of every moving replica must already be recorded on the
     // destination node.
     let on_old_node = view.on_node::<VolumeCopy>(from).flat_map(|copy| &copy.writers);
     let own = on_old_node.filter(|writer| writer.deployment == spec.name && writer.service == *name);
-    let leaving = BTreeSet::from_iter(own.map(|writer| writer.number));
+    let moving_indexes = BTreeSet::from_iter(own.map(|writer| writer.number));
     let is_recorded_on_new_node = |path: &str| {
-        let path_of = |number: u32| view.expand_on_node(to.id, path, spec, (name, number));
+        let path_of = |index: u32| view.expand_on_node(to.id, path, spec, (name, index));
         let is_own = |copy: &VolumeCopy, writer: &Writer| {
             writer.deployment == spec.name && path_of(writer.number) == copy.source
         };
-        let mut chosen = Vec::from_iter(view.copies_of_path(path));
-        chosen.retain(|copy| copy.node == to.id && copy.writers.iter().any(|writer| is_own(copy, writer)));
-        !chosen.is_empty() && leaving.iter().all(|number| chosen.iter().any(|copy| copy.source == path_of(*number)))
+        let mut destination_copies = Vec::from_iter(view.copies_of_path(path));
+        destination_copies.retain(|copy| copy.node == to.id && copy.writers.iter().any(|writer| is_own(copy, writer)));
+        !destination_copies.is_empty()
+            && moving_indexes.iter().all(|index| destination_copies.iter().any(|copy| copy.source == path_of(*index)))
     };
     let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
-    let writes_to_system = service.container.mounts.iter().any(|mount| {
+    let writes_system_path = service.container.mounts.iter().any(|mount| {
         let Mount::Bind { source, read_only: false, .. } = mount else { return false };
         !is_data_path(source) && !is_socket_path(source)
     });
@@ -72,8 +73,8 @@ fn obstacle(
             MoveObstacle::VolumePerReplica,
         ),
         (is_pinned || service.node_rules.unmet_by(to).is_some(), MoveObstacle::Placement),
-        (writes_to_system, MoveObstacle::WritesToSystem),
-        (spec.host_paths(service).any(lacks), MoveObstacle::MissingPath),
+        (writes_system_path, MoveObstacle::WritesSystemPath),
+        (spec.host_paths(service).any(lacks_path), MoveObstacle::MissingPath),
         (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
         (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
         // Checked last, because following this advice stops the service until the move is complete.
@@ -100,10 +101,10 @@ impl VolumeMove {
     ///
     /// Errors: `conflict` if the move would lose data or leave a replica without a node.
     pub fn plan(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, UserError> {
-        Ok(VolumeMove::checked(view, volume, from, to)?)
+        Ok(VolumeMove::try_plan(view, volume, from, to)?)
     }
 
-    fn checked(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, MoveError> {
+    fn try_plan(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, MoveError> {
         let unused = || MoveError::Unused { volume: volume.to_owned() };
         let spec = VolumeMove::owner(view, volume).ok_or_else(unused)?;
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
@@ -137,11 +138,12 @@ impl VolumeMove {
             }
             // A socket has no `VolumeCopy` record, but its `data_nodes` entry would bind the replica to the source
             // node.
-            let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
-            data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
+            let unrecorded = data_mounts(spec, service).filter(|mount| mount.tracked.is_none());
+            data_keys.extend(unrecorded.map(|mount| service_entry_key(&mount.key, name)));
             // Include the anonymous volumes that the current image does not use, because a rollback must find them.
-            let anonymous =
-                view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_superseded() && copy.is_for(spec, name));
+            let anonymous = view
+                .on_node::<VolumeCopy>(from)
+                .filter(|copy| !copy.is_superseded() && copy.belongs_to_service(spec, name));
             volumes.extend(anonymous.map(|copy| copy.volume.clone()));
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
@@ -183,10 +185,10 @@ impl VolumeMove {
 
     fn has_data_on(&self, view: &View, node: NodeId) -> bool {
         let counter = view.get::<RevisionCounter>(self.deployment.as_str());
-        let mut remembered =
+        let mut fallback_nodes =
             self.data_keys.iter().filter_map(|key| counter?.data_nodes.get(key)).flat_map(|nodes| nodes.values());
         let mut copies = self.volumes.iter().filter_map(|volume| view.copy_on(volume, node));
-        copies.any(|copy| !copy.writers.is_empty()) || remembered.any(|known| *known == node)
+        copies.any(|copy| !copy.writers.is_empty()) || fallback_nodes.any(|stored| *stored == node)
     }
 
     fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), MoveError> {
@@ -206,9 +208,9 @@ impl VolumeMove {
         for replica in
             self.replicas_on(view, self.from).filter(|replica| replica.role != jaco_types::ReplicaRole::EndedRun)
         {
-            let seen = view.get::<ReplicaObserved>(replica.id.as_str());
+            let observation = view.get::<ReplicaObserved>(replica.id.as_str());
             let mut copies = view.on_node::<VolumeCopy>(self.from);
-            if seen.is_some_and(|seen| seen.has_anonymous_volumes)
+            if observation.is_some_and(|observation| observation.has_anonymous_volumes)
                 && !copies.any(|copy| copy.is_mounted_by(spec, replica))
             {
                 return Err(MoveError::UnrecordedData(replica.id.clone()));
@@ -272,5 +274,5 @@ impl VolumeMove {
 /// Returns the keys of the service's own entry and the common entry for a volume.
 fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> [String; 2] {
     let common = store_key(engine_name(spec, volume));
-    [own_key(&common, service), common]
+    [service_entry_key(&common, service), common]
 }

@@ -10,14 +10,14 @@ use crate::cluster::Cluster;
 use crate::service::observed;
 
 /// A container that is not known to have exited.
-pub(super) struct Unfinished<'a> {
+pub(super) struct UnfinishedContainer<'a> {
     replica: &'a ReplicaId,
     node: NodeId,
 }
 
-impl Unfinished<'_> {
+impl UnfinishedContainer<'_> {
     /// Returns the text that completes "it is waiting for".
-    pub(super) fn awaited(&self, cluster: &Cluster<'_>) -> String {
+    pub(super) fn wait_reason(&self, cluster: &Cluster<'_>) -> String {
         let is_alive = cluster.availability(self.node).is_alive();
         match cluster.get(self.node) {
             Some(node) if !is_alive => {
@@ -34,27 +34,37 @@ pub(super) fn describe_down_node(hostname: &str) -> String {
 }
 
 /// Returns a run's container until its node has reported that it exited.
-pub(super) fn of_run<'a>(view: &View, cluster: &Cluster<'_>, run: &'a JobRun) -> Option<Unfinished<'a>> {
+pub(super) fn unfinished_container<'a>(
+    view: &View,
+    cluster: &Cluster<'_>,
+    run: &'a JobRun,
+) -> Option<UnfinishedContainer<'a>> {
     let replica = view.get::<ReplicaDesired>(run.replica.as_str()).filter(|replica| replica.is_run())?;
-    let is_over = observed(view, replica).is_some_and(|seen| seen.has_ended() || seen.state == ReplicaState::Stopped);
-    (!is_over && !cluster.is_presumed_dead(replica.node))
-        .then_some(Unfinished { replica: &run.replica, node: replica.node })
+    let has_exited = observed(view, replica)
+        .is_some_and(|observation| observation.has_ended() || observation.state == ReplicaState::Stopped);
+    (!has_exited && !cluster.is_presumed_dead(replica.node))
+        .then_some(UnfinishedContainer { replica: &run.replica, node: replica.node })
 }
 
 /// Returns a container with the job's name whose desired record is gone, such as one from a deleted deployment.
-pub(super) fn leftover<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job) -> Option<Unfinished<'a>> {
-    let is_left_over = |seen: &&ReplicaObserved| {
-        seen.deployment == job.deployment
-            && seen.service == job.name
-            && view.version::<ReplicaDesired>(seen.id.as_str()).is_none()
+pub(super) fn leftover_container<'a>(
+    view: &'a View,
+    cluster: &Cluster<'_>,
+    job: &'a Job,
+) -> Option<UnfinishedContainer<'a>> {
+    let is_left_over = |observation: &&ReplicaObserved| {
+        observation.deployment == job.deployment
+            && observation.service == job.name
+            && view.version::<ReplicaDesired>(observation.id.as_str()).is_none()
     };
     // A node reports `stopped` while it is still stopping a leftover container. If the node has since been marked down,
     // the stop completed long ago.
-    let may_be_running = |seen: &&ReplicaObserved| {
-        let was_stopped = seen.state == ReplicaState::Stopped && !cluster.availability(seen.node).is_alive();
-        !(seen.has_ended() || was_stopped || cluster.is_presumed_dead(seen.node))
+    let may_be_running = |observation: &&ReplicaObserved| {
+        let was_stopped =
+            observation.state == ReplicaState::Stopped && !cluster.availability(observation.node).is_alive();
+        !(observation.has_ended() || was_stopped || cluster.is_presumed_dead(observation.node))
     };
     let found =
         view.list_prefix::<ReplicaObserved>(job.deployment.as_str()).filter(is_left_over).find(may_be_running)?;
-    Some(Unfinished { replica: &found.id, node: found.node })
+    Some(UnfinishedContainer { replica: &found.id, node: found.node })
 }

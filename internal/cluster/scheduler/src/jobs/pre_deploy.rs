@@ -16,7 +16,7 @@ pub(crate) struct PreDeploy<'a> {
     /// The run of the first awaited job, once it exists.
     pub(crate) run: Option<&'a JobRun>,
     /// The direct and transitive dependencies of the first awaited job. They must not wait for that job.
-    needed: BTreeSet<&'a ServiceName>,
+    dependencies: BTreeSet<&'a ServiceName>,
 }
 
 pub(super) fn last_run(job: &Job) -> Option<&JobRun> {
@@ -38,19 +38,20 @@ impl<'a> PreDeploy<'a> {
         }
         // A run counts for its own revision and for any revision with the same containers. A failed run counts for
         // another revision only if a command such as `jaco scale` created that revision.
-        let counts = |run: &&JobRun| {
-            let is_alike =
+        let is_applicable = |run: &&JobRun| {
+            let has_same_containers =
                 || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
             run.revision == deployment.active_revision
                 || run.state == RunState::Pending
-                || ((run.state != RunState::Failed || update.is_from_command) && is_alike())
+                || ((run.state != RunState::Failed || update.is_from_command) && has_same_containers())
         };
-        let run_of =
-            |name: &ServiceName| view.get::<Job>(&service_key(&spec.name, name)).and_then(last_run).filter(counts);
+        let run_of = |name: &ServiceName| {
+            view.get::<Job>(&service_key(&spec.name, name)).and_then(last_run).filter(is_applicable)
+        };
         let jobs = planning_order(spec).into_iter().filter(is_pre_deploy);
         let awaited: Vec<_> =
             jobs.filter(|name| run_of(name).is_none_or(|run| run.state != RunState::Succeeded)).collect();
-        let mut needed = BTreeSet::new();
+        let mut dependencies = BTreeSet::new();
         let mut unvisited = Vec::from_iter(awaited.first().copied());
         while let Some(name) = unvisited.pop() {
             unvisited.extend(
@@ -58,20 +59,20 @@ impl<'a> PreDeploy<'a> {
                     .get(name)
                     .into_iter()
                     .flat_map(|service| service.depends_on.keys())
-                    .filter(|name| needed.insert(*name)),
+                    .filter(|name| dependencies.insert(*name)),
             );
         }
-        PreDeploy { run: awaited.first().and_then(|name| run_of(name)), awaited, needed }
+        PreDeploy { run: awaited.first().and_then(|name| run_of(name)), awaited, dependencies }
     }
 
     /// Returns the job that a changed service must wait for.
     pub(crate) fn awaited_by(&self, service: &ServiceName) -> Option<&'a ServiceName> {
-        if self.needed.contains(service) { None } else { self.awaited.first().copied() }
+        if self.dependencies.contains(service) { None } else { self.awaited.first().copied() }
     }
 
     /// Whether the next job depends on a service that is not in the last stable revision.
     pub(crate) fn needs_new_service(&self, update: &DeploymentUpdate<'_>) -> bool {
-        self.needed.iter().any(|name| update.before(name).is_none())
+        self.dependencies.iter().any(|name| update.stable_spec(name).is_none())
     }
 
     pub(super) fn needs_run(&self, job: &ServiceName) -> bool {

@@ -23,11 +23,12 @@ impl JobPlanner<'_> {
         let replica = self.input.pass.view.get::<ReplicaDesired>(run.replica.as_str()).filter(is_own);
         if !run.is_active() {
             // A container that is kept only for its logs must not block a drain.
-            let is_over = overlap::of_run(self.input.pass.view, cluster, &run).is_none();
-            let must_go = |replica: &&ReplicaDesired| {
-                cluster.get(replica.node).is_none_or(|node| node.is_abandoned || (node.has_operation && is_over))
+            let has_exited = overlap::unfinished_container(self.input.pass.view, cluster, &run).is_none();
+            let must_be_deleted = |replica: &&ReplicaDesired| {
+                cluster.get(replica.node).is_none_or(|node| node.is_abandoned || (node.has_operation && has_exited))
             };
-            self.changes.extend(replica.filter(must_go).map(|replica| Change::Delete { id: replica.id.clone() }));
+            self.changes
+                .extend(replica.filter(must_be_deleted).map(|replica| Change::Delete { id: replica.id.clone() }));
             return run;
         }
         if let Some(result) = self.result(&run, replica, cluster) {
@@ -70,8 +71,10 @@ impl JobPlanner<'_> {
         cluster: &Cluster<'_>,
     ) -> Option<Result<(), String>> {
         match replica.and_then(|replica| observed(self.input.pass.view, replica)) {
-            Some(seen) if seen.state == ReplicaState::Completed => return Some(Ok(())),
-            Some(seen) if seen.trial == Some(VerificationState::Failed) => return Some(Err(failure::cause(seen))),
+            Some(observation) if observation.state == ReplicaState::Completed => return Some(Ok(())),
+            Some(observation) if observation.trial == Some(VerificationState::Failed) => {
+                return Some(Err(failure::cause(observation)));
+            }
             Some(_) | None => {}
         }
         let is_pending = run.state == RunState::Pending;
@@ -108,27 +111,27 @@ impl JobPlanner<'_> {
         data: &mut DataNodes,
     ) -> Result<(), String> {
         let JobsInput { pass, deployment, spec, .. } = *self.input;
-        if let Some(awaited) = self.awaited(run, service, cluster) {
-            return Err(format!("it is waiting for {awaited}"));
+        if let Some(wait_reason) = self.wait_reason(run, service, cluster) {
+            return Err(format!("it is waiting for {wait_reason}"));
         }
-        if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
+        if let Some(ambiguous) = data::ambiguous_data(pass.view, spec, &self.job.name, service) {
             return Err(ambiguous.describe(pass.view));
         }
-        if let Some(why) = data::awaited::job_wait_reason(pass.view, spec, &self.job.name) {
-            return Err(why);
+        if let Some(reason) = data::awaited::job_wait_reason(pass.view, spec, &self.job.name) {
+            return Err(reason);
         }
         let waiting = data::awaited::waiting_nodes(pass.view, spec, &self.job.name);
         let excluded = admission::excluded(pass.view, cluster, spec, service);
         let request = PlacementRequest {
             service,
             excluded: &excluded,
-            bound: self.bound(service, cluster, data),
+            bound_node: self.bound_node(service, cluster, data),
             counts: BTreeMap::new(),
         };
         let candidates = cluster.eligible().filter(|node| request.rejection(cluster, node).is_none());
         let node = candidates
             .filter(|node| !waiting.contains_key(&node.id))
-            .min_by_key(|node| (!node.is_fit_for_balancing(), node.load.replicas));
+            .min_by_key(|node| (!node.is_rebalance_target(), node.load.replicas));
         let node = node.ok_or_else(|| {
             waiting.into_values().next().unwrap_or_else(|| format!("no node is eligible: {}", request.summary(cluster)))
         })?;
@@ -151,8 +154,8 @@ impl JobPlanner<'_> {
         };
         let node = record.node;
         for mount in data::data_mounts(spec, service).filter(|mount| mount.is_written) {
-            let known = data.entry(mount.key.clone()).or_default().entry(0).or_insert(node);
-            *known = if has_data(cluster, service, &mount, *known) { *known } else { node };
+            let data_node = data.entry(mount.key.clone()).or_default().entry(0).or_insert(node);
+            *data_node = if has_data(cluster, service, &mount, *data_node) { *data_node } else { node };
         }
         cluster.add_load(node, &Reservation::of(service));
         self.put(record, Some(node));
@@ -160,14 +163,14 @@ impl JobPlanner<'_> {
     }
 
     /// Returns the service, job or container that must be ready or gone before a run starts.
-    fn awaited(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
+    fn wait_reason(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
         let JobsInput { pass: Pass { view, .. }, spec, services, pre_deploy, .. } = *self.input;
         let migration = pre_deploy.awaited.first().filter(|name| ***name != self.job.name);
         if let Some(name) = dependencies::unmet(spec, service, services, false).first().or(migration.copied()) {
             return Some(name.to_string());
         }
         if let Some(unfinished) = self.blocking_container(run, cluster) {
-            return Some(unfinished.awaited(cluster));
+            return Some(unfinished.wait_reason(cluster));
         }
         // A run that this pass has started is not in the view yet.
         let is_migration = |run: &JobRun| run.trigger == RunTrigger::PreDeploy;
@@ -180,30 +183,30 @@ impl JobPlanner<'_> {
     }
 
     /// Returns a container that a run must not overlap with: a migration of its deployment, or another run of its job.
-    fn blocking_container(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::Unfinished<'_>> {
+    fn blocking_container(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::UnfinishedContainer<'_>> {
         let view = self.input.pass.view;
         let all_runs = view.of_deployment::<Job>(&self.job.deployment).flat_map(|job| &job.runs);
         let mut migrations = all_runs.filter(|other| other.trigger == RunTrigger::PreDeploy);
-        let migration = migrations.find_map(|other| overlap::of_run(view, cluster, other));
+        let migration = migrations.find_map(|other| overlap::unfinished_container(view, cluster, other));
         let runs_alone = self.spec.concurrency != Concurrency::Allow || run.trigger == RunTrigger::PreDeploy;
         if migration.is_some() || !runs_alone {
             return migration;
         }
-        let earlier = self.job.runs.iter().find_map(|other| overlap::of_run(view, cluster, other));
-        earlier.or_else(|| overlap::leftover(view, cluster, &self.job))
+        let earlier = self.job.runs.iter().find_map(|other| overlap::unfinished_container(view, cluster, other));
+        earlier.or_else(|| overlap::leftover_container(view, cluster, &self.job))
     }
 
     /// Returns the node that stores the job's data, or else the node of its fixed-subnet network.
-    fn bound(&self, service: &ServiceSpec, cluster: &Cluster<'_>, data: &DataNodes) -> Option<(NodeId, BoundBy)> {
+    fn bound_node(&self, service: &ServiceSpec, cluster: &Cluster<'_>, data: &DataNodes) -> Option<(NodeId, BoundBy)> {
         let spec = self.input.spec;
         let owner = self.spec.copy_of.as_ref().unwrap_or(&self.job.name);
         let data_node = data::data_mounts(spec, service).find_map(|mount| {
             let stored = data::data_locations(self.input.pass.view, spec, owner, &mount)
                 .into_values()
                 .next()
-                .map(|home| home.node);
+                .map(|location| location.node);
             // Replicas that this pass has placed are not in the view yet.
-            let keys = [data::own_key(&mount.key, owner), mount.key.clone()];
+            let keys = [data::service_entry_key(&mount.key, owner), mount.key.clone()];
             let placed = keys.iter().find_map(|key| data.get(key)?.values().next().copied());
             stored.into_iter().chain(placed).find(|node| has_data(cluster, service, &mount, *node))
         });
@@ -224,7 +227,7 @@ impl JobPlanner<'_> {
 
 /// Whether the data on a node is still valid, because no operator has abandoned it.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
-    if mount.recorded.is_some() && service.reschedule != jaco_types::Reschedule::Always {
+    if mount.tracked.is_some() && service.reschedule != jaco_types::Reschedule::Always {
         !cluster.abandons_volumes(node)
     } else {
         cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)

@@ -14,7 +14,7 @@ fn without_session(leading_for: Duration) -> Sessions {
 
 /// Sessions in which the node is the previous leader and has not responded for this long.
 fn deposed(leading_for: Duration, silence: Duration) -> Sessions {
-    Sessions { leading_for, predecessor: Some((NODE, silence)), ..Sessions::default() }
+    Sessions { leading_for, previous_leader: Some((NODE, silence)), ..Sessions::default() }
 }
 
 /// Returns the new state of a node that has reported before.
@@ -23,9 +23,14 @@ fn next_state(state: NodeState, sessions: &Sessions) -> Option<NodeState> {
 }
 
 fn silence(sessions: &Sessions, has_reported: bool) -> LastContact {
-    let as_predecessor = sessions.predecessor.map(|(_, silence)| silence);
+    let as_predecessor = sessions.previous_leader.map(|(_, silence)| silence);
     let session = sessions.unresponsive_for.get(&NODE).copied();
-    LastContact { session, as_predecessor, leading_for: sessions.leading_for, has_reported }
+    LastContact {
+        since_heartbeat: session,
+        since_predecessor_message: as_predecessor,
+        leading_for: sessions.leading_for,
+        has_reported,
+    }
 }
 
 #[test]
@@ -71,7 +76,7 @@ fn the_previous_leader_times_out_counting_from_its_last_message() {
         Some(NodeState::Unreachable)
     );
     // A session in this term is more recent than its last message as leader.
-    let reconnected = Sessions { predecessor: Some((NODE, 60 * SECOND)), ..with_session(60 * SECOND, SECOND) };
+    let reconnected = Sessions { previous_leader: Some((NODE, 60 * SECOND)), ..with_session(60 * SECOND, SECOND) };
     assert_eq!(next_state(NodeState::Ready, &reconnected), None);
 }
 

@@ -8,7 +8,7 @@ use jaco_types::{
     NodeStatus, Placement, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole, ServiceSpec, UserError,
 };
 
-use super::join;
+use super::join_names;
 use crate::cluster::{Cluster, may_reschedule};
 use crate::data;
 use crate::dependencies::{colocated_services, planning_order};
@@ -20,18 +20,18 @@ use crate::facts::Facts;
 ///
 /// Errors: `drain_no_placement`, listing the replicas.
 pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserError> {
-    let stranded = stranded(view, node.id, false);
-    if force || stranded.is_empty() {
+    let unmovable = unmovable(view, node.id, false);
+    if force || unmovable.is_empty() {
         return Ok(());
     }
-    let without_node = self::stranded(view, node.id, true);
-    let stranded = UnmovableReplicas {
-        all: join(stranded.iter().map(ReplicaId::as_str)),
-        without_node: join(without_node.iter().map(ReplicaId::as_str)),
-        with_data: join(stranded.difference(&without_node).map(ReplicaId::as_str)),
+    let without_node = self::unmovable(view, node.id, true);
+    let unmovable = UnmovableReplicas {
+        all: join_names(unmovable.iter().map(ReplicaId::as_str)),
+        without_node: join_names(without_node.iter().map(ReplicaId::as_str)),
+        with_data: join_names(unmovable.difference(&without_node).map(ReplicaId::as_str)),
         is_alive: is_alive(view, node.id),
     };
-    Err(NodeError::CannotDrain { hostname: node.hostname.clone(), stranded }.into())
+    Err(NodeError::CannotDrain { hostname: node.hostname.clone(), unmovable }.into())
 }
 
 /// Rejects the removal of a node that stores data of stopped services.
@@ -40,14 +40,14 @@ pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), NodeErr
     if services.is_empty() {
         return Ok(());
     }
-    let services = join(services.iter().map(String::as_str));
+    let services = join_names(services.iter().map(String::as_str));
     Err(NodeError::HasStoppedData { hostname: node.hostname.clone(), services })
 }
 
 /// Returns the replicas of a node that cannot be rescheduled, because their data keeps them there (unless `force` is
 /// set) or no other node is eligible. Global replicas do not count, because they are simply removed. Free capacity is
 /// not checked, because it is not in the cluster state: in a full cluster, the drain times out.
-fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
+fn unmovable(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
     let targets = schedulable_nodes(view, node);
     let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
     let has_no_eligible_node = |replica: &&ReplicaDesired| {
@@ -59,7 +59,7 @@ fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
                 Placement::Spread | Placement::Pack => !is_movable || targets.is_empty(),
                 Placement::Hosts(hosts) => {
                     let mut listed = targets.iter().filter(|target| hosts.contains(&target.hostname));
-                    !is_movable || !listed.any(|target| is_free(view, replica, target.id))
+                    !is_movable || !listed.any(|target| has_no_peer_replica(view, replica, target.id))
                 }
             }
         })
@@ -69,7 +69,7 @@ fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
 }
 
 /// Whether a node has no replica of this replica's service.
-fn is_free(view: &View, replica: &ReplicaDesired, node: NodeId) -> bool {
+fn has_no_peer_replica(view: &View, replica: &ReplicaDesired, node: NodeId) -> bool {
     !view
         .on_node::<ReplicaDesired>(node)
         .any(|other| other.deployment == replica.deployment && other.service == replica.service)
@@ -108,15 +108,15 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     }
     let mut assigned = view.on_node::<ReplicaDesired>(node);
     if operation.force {
-        let mut stranded = stranded(view, node, true);
-        stranded.extend(waiting_for_volumes(view, node));
-        let has_only_stranded = assigned.all(|replica| stranded.contains(&replica.id));
-        let awaits_move = operation.replicas.iter().any(|id| !stranded.contains(id));
+        let mut unmovable = unmovable(view, node, true);
+        unmovable.extend(waiting_for_volumes(view, node));
+        let has_only_unmovable = assigned.all(|replica| unmovable.contains(&replica.id));
+        let awaits_move = operation.replicas.iter().any(|id| !unmovable.contains(id));
         let has_no_target = schedulable_nodes(view, node).is_empty();
-        return has_only_stranded && (!awaits_move || has_no_target);
+        return has_only_unmovable && (!awaits_move || has_no_target);
     }
-    let runs_any = || view.on_node::<ReplicaObserved>(node).next().is_some();
-    assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !runs_any())
+    let has_containers = || view.on_node::<ReplicaObserved>(node).next().is_some();
+    assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !has_containers())
 }
 
 /// Returns the replicas of a node that wait for their volumes after a forced removal, and the replicas that must be
@@ -136,12 +136,13 @@ fn waiting_for_volumes(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
             let Some((service, constraints)) = spec.services.get(name).zip(snapshot.constraints.get(name)) else {
                 continue;
             };
-            let follows = colocated_services(service).iter().any(|colocated| services.contains(colocated));
-            let here = view.replicas_of(deployment).filter(|replica| replica.node == node && replica.service == *name);
-            for (replica, number) in here.filter_map(|replica| Some((replica, replica.index.number()?))) {
-                if follows
-                    || constraints.missing_data(number).is_some()
-                    || constraints.bound(number).is_some_and(|(only, _)| only == node)
+            let is_colocated = colocated_services(service).iter().any(|colocated| services.contains(colocated));
+            let local_replicas =
+                view.replicas_of(deployment).filter(|replica| replica.node == node && replica.service == *name);
+            for (replica, index) in local_replicas.filter_map(|replica| Some((replica, replica.index.number()?))) {
+                if is_colocated
+                    || constraints.missing_data(index).is_some()
+                    || constraints.bound_node(index).is_some_and(|(bound_node, _)| bound_node == node)
                 {
                     services.insert(name.clone());
                     waiting.insert(replica.id.clone());

@@ -8,7 +8,7 @@ use jaco_types::{
     ReplicaId, ReplicaObserved, Subnet,
 };
 
-use super::{MAX_LISTED_REPLICAS, join, with_moves};
+use super::{MAX_LISTED_REPLICAS, join_names, with_moves};
 use crate::tombstone::replace_with_tombstone;
 
 /// Maximum number of records of one kind that a transaction deletes. Far below the transaction size limit.
@@ -41,8 +41,8 @@ pub(super) fn finish_removal(
     transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));
     let updated = with_moves(view, operation);
     let dropped: BTreeSet<&ReplicaId> = updated.dropped.iter().chain(&updated.replicas).collect();
-    let described = |migrated: &MigratedReplica| format!("{}:{}", migrated.replica, migrated.to);
-    let migrated: Vec<String> = updated.migrated.iter().take(MAX_LISTED_REPLICAS).map(described).collect();
+    let describe = |migrated: &MigratedReplica| format!("{}:{}", migrated.replica, migrated.to);
+    let migrated: Vec<String> = updated.migrated.iter().take(MAX_LISTED_REPLICAS).map(describe).collect();
     transaction.audit(
         "node_remove",
         [
@@ -51,7 +51,7 @@ pub(super) fn finish_removal(
             ("forced", operation.force.to_string()),
             ("migrated", migrated.join(",")),
             ("migrated_count", updated.migrated.len().to_string()),
-            ("dropped", join(dropped.into_iter().map(ReplicaId::as_str))),
+            ("dropped", join_names(dropped.into_iter().map(ReplicaId::as_str))),
         ],
     );
     replace_with_tombstone(&mut transaction, view, node, view.now_ms());

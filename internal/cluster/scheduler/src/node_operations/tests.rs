@@ -222,7 +222,7 @@ fn a_removal_times_out_without_progress_and_resumes_when_requested_again() {
     let in_raft: BTreeSet<NodeId> = all.iter().map(|name| node_id(name)).collect();
     // Nothing is rescheduled, because the test does not run the planner.
     let first = operations.pass(&world.view(), TERM, 10 * SECOND, &in_raft);
-    assert_eq!(first, NodeOperationsPlan { transactions: Vec::new(), again_at: Some(10 * SECOND + DRAIN_TIMEOUT) });
+    assert_eq!(first, NodeOperationsPlan { transactions: Vec::new(), next_pass_at: Some(10 * SECOND + DRAIN_TIMEOUT) });
     assert!(!pass(&world, &mut operations, 9 * SECOND + DRAIN_TIMEOUT, &all));
     assert!(pass(&world, &mut operations, 10 * SECOND + DRAIN_TIMEOUT, &all));
     assert!(operation(&world, "b").unwrap().timed_out);

@@ -35,10 +35,10 @@ fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
     if now_ms < preview.expires_at_ms {
         return None;
     }
-    let mut advances_time = Transaction::new(Actor::System);
-    check_unchanged(&mut advances_time, view, preview);
-    advances_time.put(preview.clone());
-    Some(advances_time)
+    let mut noop_write = Transaction::new(Actor::System);
+    check_unchanged(&mut noop_write, view, preview);
+    noop_write.put(preview.clone());
+    Some(noop_write)
 }
 
 /// Returns the nodes that may still have leftovers of a deleted preview.
@@ -75,25 +75,25 @@ fn delete_record(view: &View, preview: &Preview) -> Option<Transaction> {
 /// Records that a node has no volume under a preview's name. Returns `None` if that is already recorded, or if the
 /// preview has been deleted.
 pub fn record_empty(view: &View, name: &DeploymentName, node: NodeId) -> Option<Transaction> {
-    let present = view.preview(name).filter(|preview| !preview.has_ended && !preview.began_empty_on.contains(&node))?;
+    let stored = view.preview(name).filter(|preview| !preview.has_ended && !preview.began_empty_on.contains(&node))?;
     let mut transaction = Transaction::new(Actor::System);
-    let mut noted = present.clone();
-    check_unchanged(&mut transaction, view, present);
-    noted.began_empty_on.insert(node);
-    transaction.put(noted);
+    let mut updated = stored.clone();
+    check_unchanged(&mut transaction, view, stored);
+    updated.began_empty_on.insert(node);
+    transaction.put(updated);
     Some(transaction)
 }
 
 /// Records that a node has deleted a preview's data. Returns `None` if that is already recorded, or if `preview` is no
 /// longer the one awaiting cleanup.
 pub fn record_cleared(view: &View, preview: &Preview, node: NodeId) -> Option<Transaction> {
-    let present = view.preview(&preview.name)?;
-    if !present.has_ended || present.expires_at_ms != preview.expires_at_ms || present.cleared_by.contains(&node) {
+    let stored = view.preview(&preview.name)?;
+    if !stored.has_ended || stored.expires_at_ms != preview.expires_at_ms || stored.cleared_by.contains(&node) {
         return None;
     }
     let mut transaction = Transaction::new(Actor::System);
-    let mut cleared = present.clone();
-    check_unchanged(&mut transaction, view, present);
+    let mut cleared = stored.clone();
+    check_unchanged(&mut transaction, view, stored);
     cleared.cleared_by.insert(node);
     transaction.put(cleared);
     Some(transaction)

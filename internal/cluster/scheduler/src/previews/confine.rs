@@ -24,8 +24,9 @@ const MAX_NETWORKS: usize = 8;
 pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> Result<Vec<String>, UserError> {
     check_level(view)?;
     let name = spec.name.clone();
-    let (of, label) = split_preview_name(name.as_str()).ok_or_else(|| PreviewError::BadName(name.clone()))?;
-    let original = original(view, &DeploymentName::new(of)?)?;
+    let (original_name, label) =
+        split_preview_name(name.as_str()).ok_or_else(|| PreviewError::BadName(name.clone()))?;
+    let original = original(view, &DeploymentName::new(original_name)?)?;
     let rules = rules_of(original);
     spec.preview = Some(PreviewMarker { original: original.name.clone(), ttl_ms: resolve_ttl(ttl_ms, &rules)? });
     (spec.preview_rules, spec.acme_email) = (None, original.acme_email.clone());
@@ -60,8 +61,8 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     Ok(notes)
 }
 
-fn resolve_ttl(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewError> {
-    let ttl_ms = wanted_ms.unwrap_or(PreviewRules::DEFAULT_TTL_MS.min(rules.max_ttl_ms));
+fn resolve_ttl(requested_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewError> {
+    let ttl_ms = requested_ms.unwrap_or(PreviewRules::DEFAULT_TTL_MS.min(rules.max_ttl_ms));
     if (1..=rules.max_ttl_ms).contains(&ttl_ms) {
         return Ok(ttl_ms);
     }
@@ -95,10 +96,10 @@ fn replace_secrets(
 ) -> Result<(), PreviewError> {
     for secret in spec.secrets.values_mut() {
         let SecretSource::External(name) = &mut secret.source else { continue };
-        let Some(given) = rules.secrets.get(name) else {
+        let Some(substitute) = rules.secrets.get(name) else {
             return Err(PreviewError::SecretNotReplaced { original: original.name.clone(), secret: name.clone() });
         };
-        *name = given.clone();
+        *name = substitute.clone();
     }
     Ok(())
 }
@@ -178,8 +179,8 @@ fn replace_binds(
 /// Replaces each external network with a private network, or with the substitute that the rules specify.
 fn isolate_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut Vec<String>) {
     for (key, network) in &mut spec.networks {
-        if let Some(named) = network.external.take() {
-            network.external = rules.networks.get(&named).cloned();
+        if let Some(external_name) = network.external.take() {
+            network.external = rules.networks.get(&external_name).cloned();
             if network.external.is_none() {
                 notes.push(format!("network {key} is replaced with a private network"));
             }
@@ -218,23 +219,25 @@ pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
 
 /// Makes all long-running services scale to zero together, if a request to any route would wake them.
 fn enable_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
-    let mut sleepers = BTreeSet::new();
+    let mut scale_to_zero = BTreeSet::new();
     for (name, service) in &spec.services {
         // A service that exits by itself would run again on every wake-up.
         let may_exit = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_completion_of(name);
         if service.replicas > 0 && !may_exit && service.templates != Some(Templates::Peers) {
-            sleepers.insert(name.clone());
+            scale_to_zero.insert(name.clone());
         }
     }
     // Passthrough connections and the ingress's own `forward_auth` requests cannot wake a service, because the ingress
     // neither counts nor queues them.
     let wakes = |route: &jaco_types::RouteSpec| {
-        sleepers.contains(&route.service) && route.tls != RouteTls::Passthrough && route.options.forward_auth.is_none()
+        scale_to_zero.contains(&route.service)
+            && route.tls != RouteTls::Passthrough
+            && route.options.forward_auth.is_none()
     };
     if spec.routes.is_empty() || !spec.routes.iter().all(wakes) || has_schedule(spec) {
         return;
     }
-    for (_, service) in spec.services.iter_mut().filter(|(name, _)| sleepers.contains(*name)) {
+    for (_, service) in spec.services.iter_mut().filter(|(name, _)| scale_to_zero.contains(*name)) {
         service.autoscale = Some(Autoscale { min: 0, max: 1, scale_down_after_ms: after_ms, ..Autoscale::default() });
     }
 }

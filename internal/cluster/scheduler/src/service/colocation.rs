@@ -20,7 +20,7 @@ enum ColocationRule {
 
 impl ColocationRules {
     pub(super) fn new(colocated: &[&ServicePlan<'_>]) -> Self {
-        let rule = |plan: &&ServicePlan<'_>| match plan.wanted {
+        let rule = |plan: &&ServicePlan<'_>| match plan.desired_replicas {
             // A service without replicas imposes no constraint.
             Some(0) => None,
             Some(count) => {
@@ -40,10 +40,10 @@ impl ColocationRules {
     }
 
     /// Whether this node runs all replicas that the replica with this index must be co-located with.
-    pub(super) fn allow(&self, number: u32, node: NodeId) -> bool {
+    pub(super) fn allows(&self, replica_index: u32, node: NodeId) -> bool {
         self.0.iter().all(|rule| match rule {
             ColocationRule::Pairs { count, nodes } => {
-                number.checked_rem(*count).and_then(|index| nodes.get(&index)) == Some(&node)
+                replica_index.checked_rem(*count).and_then(|index| nodes.get(&index)) == Some(&node)
             }
             ColocationRule::Any(nodes) => nodes.contains(&node),
         })

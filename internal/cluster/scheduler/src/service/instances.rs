@@ -19,7 +19,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         for instance in &mut instances {
             // A new node may have the same name as a removed one, so its replica has the same id as the removed node's
             // replica.
-            if by_id.get(&instance.id).is_some_and(|record| instance.pinned.is_some_and(|node| node != record.node)) {
+            if by_id
+                .get(&instance.id)
+                .is_some_and(|record| instance.pinned_node.is_some_and(|node| node != record.node))
+            {
                 continue;
             }
             instance.replica =
@@ -34,7 +37,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             // Never skips an index, because the length limits on both names make every id valid.
             .filter_map(|number| {
                 let index = ReplicaIndex::Index(number);
-                Some(Instance { index, id: id_of(number).ok()?, number, pinned: None, replica: None })
+                Some(Instance { index, id: id_of(number).ok()?, number, pinned_node: None, replica: None })
             })
             .collect()
     }
@@ -48,14 +51,14 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             .map(|record| {
                 let index = record.index.clone();
                 let id = record.id.clone();
-                (record.node, Instance { index, id, number: 0, pinned: Some(record.node), replica: None })
+                (record.node, Instance { index, id, number: 0, pinned_node: Some(record.node), replica: None })
             })
             .collect();
         for node in cluster.eligible().filter(|node| !instances.contains_key(&node.id)).collect::<Vec<_>>() {
             // Skip a node if the replica id would be too long for a container name.
             if let Ok(id) = ReplicaId::global(&self.input.deployment.name, self.input.name, node.hostname) {
                 let index = ReplicaIndex::Host(node.hostname.clone());
-                instances.insert(node.id, Instance { index, id, number: 0, pinned: Some(node.id), replica: None });
+                instances.insert(node.id, Instance { index, id, number: 0, pinned_node: Some(node.id), replica: None });
             }
         }
         instances.retain(|node, _| !self.input.constraints.excluded.contains_key(node));
@@ -72,28 +75,28 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     ) -> ExistingReplica<'a> {
         let availability = cluster.availability(record.node);
         let observed = observed(self.input.view, record);
-        let runs = observed.is_some_and(|observed| observed.state == ReplicaState::Running);
+        let is_running = observed.is_some_and(|observed| observed.state == ReplicaState::Running);
         ExistingReplica {
             record,
             observed,
             same_spec: record.spec_hash == self.hash,
             stays: self.may_stay(cluster, availability, number, record),
-            serves: availability.is_alive() && runs,
+            is_serving: availability.is_alive() && is_running,
         }
     }
 
     /// Removes the surplus replicas. Some may be from an earlier placement mode, which uses different ids. If those can
     /// run alongside the new replicas, they are removed only after all new replicas are serving.
-    pub(super) fn drop_surplus(
+    pub(super) fn remove_surplus(
         &mut self,
         cluster: &mut Cluster<'_>,
         instances: &[Instance<'a>],
         surplus: Vec<&'a ReplicaDesired>,
     ) {
         let is_global = self.input.spec.placement == Placement::Global;
-        let replaced = instances
-            .iter()
-            .all(|instance| instance.replica.as_ref().is_some_and(|replica| replica.is_good() && !replica.outdated()));
+        let all_replaced = instances.iter().all(|instance| {
+            instance.replica.as_ref().is_some_and(|replica| replica.is_verified() && !replica.outdated())
+        });
         for record in surplus {
             let same_mode = match record.index {
                 ReplicaIndex::Index(_) => !is_global,
@@ -112,10 +115,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let awaits_update = same_mode
                 && !self.input.update.is_from_command
                 && matches!(self.input.spec.placement, Placement::Spread | Placement::Pack)
-                && self.input.update.keeps(cluster, record);
+                && self.input.update.keeps_until_complete(cluster, record);
             let must_stay = keeps_until_migrated || has_no_eligible_node || awaits_update;
-            let serves_for_successors = !same_mode && !replaced && self.order != ReplaceOrder::StopFirst;
-            if !must_stay && !serves_for_successors {
+            let serves_until_replaced = !same_mode && !all_replaced && self.order != ReplaceOrder::StopFirst;
+            if !must_stay && !serves_until_replaced {
                 self.delete(cluster, record);
             } else {
                 self.plan.has_leftovers = true;
@@ -133,22 +136,22 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let mut created = BTreeMap::new();
         for (position, instance) in instances.iter().enumerate().filter(|(_, instance)| instance.replica.is_none()) {
             if self.input.view.version::<ReplicaDesired>(instance.id.as_str()).is_some() {
-                self.plan.obstacle.get_or_insert(Obstacle::NameTaken(instance.id.clone()));
+                self.plan.blocker.get_or_insert(CreateBlocker::NameTaken(instance.id.clone()));
                 continue;
             }
             let owner = self.preferred_owner(cluster, instance);
-            let node = match instance.pinned {
+            let node = match instance.pinned_node {
                 Some(node) if self.input.constraints.waiting_nodes.contains_key(&node) => None,
-                Some(node) if cluster.get(node).is_some_and(|node| node.shortfall(&self.need).is_some()) => None,
+                Some(node) if cluster.get(node).is_some_and(|node| node.shortfall(&self.reservation).is_some()) => None,
                 Some(node) => {
-                    cluster.add_load(node, &self.need);
+                    cluster.add_load(node, &self.reservation);
                     Some(node)
                 }
-                None => placer.place(cluster, instance.number, |node| self.may_go_to(owner, instance, node)),
+                None => placer.place(cluster, instance.number, |node| self.may_place_on(owner, instance, node)),
             };
             let Some(node) = node else { continue };
             if self.must_wait(cluster, &instance.id, node) {
-                cluster.remove_load(node, &self.need);
+                cluster.remove_load(node, &self.reservation);
                 self.waiting += 1;
                 self.plan.has_leftovers = true;
             } else {

@@ -35,15 +35,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         &mut self,
         cluster: &Cluster<'_>,
         availability: Availability,
-        number: u32,
+        replica_index: u32,
         record: &ReplicaDesired,
     ) -> bool {
         let spec = self.input.spec;
-        let data = self.input.constraints.data.get(&number);
-        let is_held = data.is_some_and(|data| data.is_held_by_follower(record.node));
+        let data = self.input.constraints.data.get(&replica_index);
+        let has_follower_data = data.is_some_and(|data| data.has_follower_data_on(record.node));
         // A replica also stays if its service must share this node with other services.
-        let must_stay = is_held || self.shared_node() == Some(record.node) || !may_reschedule(cluster, spec, record);
-        let node_allows_it = match availability {
+        let must_stay =
+            has_follower_data || self.shared_node() == Some(record.node) || !may_reschedule(cluster, spec, record);
+        let node_allows = match availability {
             Availability::Active => true,
             Availability::Draining => must_stay,
             // Completed work is not repeated just because its node has failed.
@@ -55,19 +56,19 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             }
             Availability::Removed => false,
         };
-        let placement_allows_it = match &spec.placement {
+        let placement_allows = match &spec.placement {
             Placement::Hosts(hosts) => cluster.get(record.node).is_some_and(|node| hosts.contains(node.hostname)),
-            Placement::Spread | Placement::Pack => self.colocation.allow(number, record.node),
+            Placement::Spread | Placement::Pack => self.colocation.allows(replica_index, record.node),
             Placement::Global => true,
         };
         // The service may have gained a volume that another service has written to on another node.
         let may_go_to_data = spec.reschedule != Reschedule::Never && self.colocation.is_empty();
-        let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
-        let rules_allow_it = self.rules_allow(record) || must_stay;
+        let data_allows = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
+        let rules_permit = self.rules_allow(record) || must_stay;
         let may_still_be_running = self.input.constraints.is_awaited
             && cluster.may_still_run(record.node)
             && !observed(self.input.view, record).is_some_and(ReplicaObserved::has_ended);
-        (node_allows_it && placement_allows_it && data_allows_it && rules_allow_it)
+        (node_allows && placement_allows && data_allows && rules_permit)
             || may_still_be_running
             || (!availability.is_alive() && self.may_still_run(record))
     }
@@ -76,7 +77,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// node.
     fn rules_allow(&mut self, record: &ReplicaDesired) -> bool {
         let is_within_limit = self.input.spec.node_rules.max_replicas_per_node.is_none_or(|max| {
-            let count = self.staying.entry(record.node).or_default();
+            let count = self.replicas_per_node.entry(record.node).or_default();
             *count += 1;
             *count <= max
         });
@@ -101,7 +102,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             stop_within: None,
             released: false,
         };
-        self.must_wait_for_slot(exclusive::free_from(slot.unwrap_or(&assumed), self.input.facts))
+        self.must_wait_for_slot(exclusive::available_from(slot.unwrap_or(&assumed), self.input.facts))
     }
 
     /// Whether a replica must wait for its slot. If the wait has a known end, schedules another pass for that time.
@@ -109,7 +110,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         match may_start {
             MayStart::Now => false,
             MayStart::NotBefore(at) => {
-                self.plan.again_at = Some(self.plan.again_at.map_or(at, |earliest| earliest.min(at)));
+                self.plan.lease_expires_at = Some(self.plan.lease_expires_at.map_or(at, |earliest| earliest.min(at)));
                 true
             }
             MayStart::WhenReleased => true,
@@ -126,9 +127,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// to wait for the slot.
     pub(super) fn preferred_owner(&self, cluster: &Cluster<'_>, instance: &Instance<'a>) -> Option<NodeId> {
         let slot = self.input.view.get::<ExclusiveSlot>(instance.id.as_str()).filter(|slot| !slot.released)?;
-        let may_run = self.only_node(instance).is_none_or(|node| node == slot.owner)
+        let may_run = self.required_node(instance).is_none_or(|node| node == slot.owner)
             && !self.input.constraints.excluded.contains_key(&slot.owner)
-            && cluster.get(slot.owner).is_some_and(|owner| owner.can_take(&self.need) && !owner.is_evicted);
+            && cluster.get(slot.owner).is_some_and(|owner| owner.can_accept(&self.reservation) && !owner.is_evicted);
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
@@ -147,18 +148,18 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Returns the only node allowed for an instance, if any: the node with its data, or else the node of the services
     /// that it must be co-located with.
-    fn only_node(&self, instance: &Instance<'a>) -> Option<NodeId> {
+    fn required_node(&self, instance: &Instance<'a>) -> Option<NodeId> {
         self.data_node(instance).or_else(|| self.shared_node())
     }
 
     /// Whether an instance may be placed on a node. `owner` is its [`ServicePlanner::preferred_owner`].
-    pub(super) fn may_go_to(&self, owner: Option<NodeId>, instance: &Instance<'a>, node: NodeId) -> bool {
+    pub(super) fn may_place_on(&self, owner: Option<NodeId>, instance: &Instance<'a>, node: NodeId) -> bool {
         !self.input.constraints.excluded.contains_key(&node)
             && !self.input.constraints.waiting_nodes.contains_key(&node)
             && self.input.constraints.missing_data(instance.number).is_none()
             && self.input.constraints.data.get(&instance.number).is_none_or(|data| !data.outdated.contains(&node))
-            && self.colocation.allow(instance.number, node)
-            && self.only_node(instance).is_none_or(|only| only == node)
+            && self.colocation.allows(instance.number, node)
+            && self.required_node(instance).is_none_or(|required| required == node)
             && owner.is_none_or(|owner| owner == node)
     }
 
@@ -167,16 +168,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     pub(super) fn must_wait(&mut self, cluster: &Cluster<'_>, id: &ReplicaId, node: NodeId) -> bool {
         let view = self.input.view;
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
-        let still_there = self.order == ReplaceOrder::StopFirst
+        let awaits_old_container = self.order == ReplaceOrder::StopFirst
             && elsewhere.is_some_and(|observed| self.awaits_stop_on(cluster, observed.node));
         let may_still_be_running = self.input.constraints.is_awaited
             && elsewhere.is_some_and(|observed| {
                 cluster.may_still_run(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
             });
         let slot = if self.input.spec.exclusive { view.get::<ExclusiveSlot>(id.as_str()) } else { None };
-        still_there
+        awaits_old_container
             || may_still_be_running
-            || self.may_write_beside_another(id, node)
+            || self.has_concurrent_writer(id, node)
             || self.awaits_predecessor_file(cluster)
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
@@ -184,7 +185,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether this node still runs a container that is being removed and may write to the same volume or file as the
     /// replica `id`. Such a container is a replica of this service under its former name, with another index, or from
     /// an earlier placement mode.
-    fn may_write_beside_another(&self, id: &ReplicaId, node: NodeId) -> bool {
+    fn has_concurrent_writer(&self, id: &ReplicaId, node: NodeId) -> bool {
         let ServiceInput { view, deployment, spec, services, name, .. } = self.input;
         let is_deleted_now = |id: &ReplicaId| {
             self.plan.changes.iter().any(|change| matches!(change, Change::Delete { id: own } if own == id))
@@ -195,7 +196,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 let is_peer = observed.id != *id && self.order == ReplaceOrder::StopFirst;
                 return is_peer && (desired.is_none() || is_deleted_now(&observed.id));
             }
-            let had_data = self.input.update.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
+            let had_data = self.input.update.stable_spec(&observed.service).is_none_or(ServiceSpec::has_named_data);
             desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
         (spec.is_stateful() || self.input.constraints.data.values().any(|data| data.written_node() == Some(node)))
@@ -214,10 +215,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && cluster.availability(observed.node).is_alive()
                 && view.get::<ReplicaDesired>(observed.id.as_str()).is_none_or(|desired| !desired.is_run())
                 && update
-                    .before(&observed.service)
+                    .stable_spec(&observed.service)
                     .is_some_and(|before| crate::data::anonymous::write_same_file(before, spec))
         };
-        update.before(name).is_none()
+        update.stable_spec(name).is_none()
             && spec.container.project_mounts().any(|mount| !mount.read_only)
             && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_predecessor)
     }
@@ -234,7 +235,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             node: record.node,
             stop_within: ExclusiveSlot::time_to_stop(self.input.spec.container.stop_grace_period),
             is_new: view.version::<ReplicaDesired>(record.id.as_str()).is_none(),
-            nothing_older_runs: record.spec_hash == self.hash && runs_alone(view, record),
+            older_containers_stopped: record.spec_hash == self.hash && runs_alone(view, record),
         };
         exclusive::acquire(view.get(record.id.as_str()), &assignment, view.index())
     }
@@ -244,16 +245,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     pub(super) fn move_to(&mut self, cluster: &mut Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) {
         let mut old_copy = None;
         let kind = match self.move_kind(cluster, replica) {
-            MoveKind::Immediate if self.may_write_beside_another(&replica.record.id, node) => MoveKind::StopFirst,
+            MoveKind::Immediate if self.has_concurrent_writer(&replica.record.id, node) => MoveKind::StopFirst,
             kind @ (MoveKind::Immediate | MoveKind::StopFirst | MoveKind::Overlapping) => kind,
         };
         match kind {
             MoveKind::StopFirst => {
                 self.delete(cluster, replica.record);
-                if let ReplicaIndex::Index(number) = replica.record.index {
-                    self.plan.abandoned_data.insert(number, replica.record.node);
+                if let ReplicaIndex::Index(replica_index) = replica.record.index {
+                    self.plan.abandoned_data.insert(replica_index, replica.record.node);
                 }
-                cluster.remove_load(node, &self.need);
+                cluster.remove_load(node, &self.reservation);
                 self.plan.has_leftovers = true;
                 return;
             }
@@ -268,7 +269,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if old_copy.is_none() {
             cluster.remove_load(replica.record.node, &Reservation::of_replica(self.input.view, replica.record));
         }
-        let record = self.renewed(cluster, replica, node);
+        let record = self.recreated_record(cluster, replica, node);
         self.put(cluster, Put { record, placed: Some(node), old_copy, slot: None }, true);
     }
 
@@ -281,15 +282,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         reason: &str,
     ) {
         let dst = cluster.get(to).map(|node| node.hostname.to_string()).unwrap_or_default();
-        let facts = [
+        let fields = [
             ("replica_id", record.id.to_string()),
             ("src", record.hostname.to_string()),
             ("dst", dst),
             ("reason", reason.to_owned()),
         ];
-        let left = crate::data::written_by(self.input.view, record);
-        let left = (!left.is_empty() && to != record.node).then(|| ("left_behind", left.join(", ")));
-        self.audit(event, facts.into_iter().chain(left));
+        let left_behind = crate::data::written_by(self.input.view, record);
+        let left_behind =
+            (!left_behind.is_empty() && to != record.node).then(|| ("left_behind", left_behind.join(", ")));
+        self.audit(event, fields.into_iter().chain(left_behind));
     }
 
     /// Whether a move off this node waits for the node to report that the old container is gone. A node that has lost
@@ -314,7 +316,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         match self.order {
             ReplaceOrder::StopFirst if self.cannot_be_created(replica) => MoveKind::Immediate,
             ReplaceOrder::StopFirst => MoveKind::StopFirst,
-            ReplaceOrder::StartFirst if replica.serves => MoveKind::Overlapping,
+            ReplaceOrder::StartFirst if replica.is_serving => MoveKind::Overlapping,
             ReplaceOrder::StartFirst => MoveKind::Immediate,
         }
     }
@@ -328,20 +330,20 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         old_copies: Vec<&'a ReplicaDesired>,
     ) {
         for record in old_copies {
-            let number = match record.index {
-                ReplicaIndex::Index(number) => number,
+            let replica_index = match record.index {
+                ReplicaIndex::Index(replica_index) => replica_index,
                 // Unreachable: a global replica has no old copy.
                 ReplicaIndex::Host(_) => continue,
             };
-            let instance = usize::try_from(number).ok().and_then(|number| instances.get(number));
+            let instance = usize::try_from(replica_index).ok().and_then(|replica_index| instances.get(replica_index));
             let replica = instance
                 .filter(|instance| instance.index == record.index)
                 .and_then(|instance| instance.replica.as_ref());
-            let is_needed = replica.is_some_and(|replica| !replica.is_good() && replica.record.node != record.node)
+            let is_needed = replica.is_some_and(|replica| !replica.is_verified() && replica.record.node != record.node)
                 && cluster.availability(record.node).is_alive();
             // Mark the replica as moving even if its old copy is deleted, because the old copy's id becomes free for
             // another move only after this pass.
-            self.moving.insert(number);
+            self.moving.insert(replica_index);
             if is_needed {
                 self.plan.has_leftovers = true;
             } else {
@@ -362,8 +364,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let spec = self.input.spec;
         let may_rebalance = spec.placement == Placement::Spread
             && spec.node_rules.spread_over.is_empty()
-            && self.input.constraints.is_free(spec);
-        let at_rest = settled
+            && self.input.constraints.is_movable(spec);
+        let is_idle = settled
             && !self.plan.has_open_rollout()
             && self.waiting == 0
             && self.moving.is_empty()
@@ -371,30 +373,30 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if !may_rebalance {
             return None;
         }
-        let left =
+        let left_behind =
             LazyCell::new(|| self.failed_hosts(|id| instances.iter().any(|instance| instance.id.as_str() == id)));
         let is_allowed = |node: &ClusterNode<'_>| {
-            !self.input.constraints.excluded.contains_key(&node.id) && !left.contains(&node.hostname.as_str())
+            !self.input.constraints.excluded.contains_key(&node.id) && !left_behind.contains(&node.hostname.as_str())
         };
         let (from, to) = match placer.spread_step(cluster, is_allowed) {
-            SpreadStep::Even => return None,
-            SpreadStep::Full => {
+            SpreadStep::Balanced => return None,
+            SpreadStep::NoCapacity => {
                 self.plan.needs_another_pass = true;
                 return None;
             }
             SpreadStep::Move { from, to } => (from, to),
         };
         let is_settled = |instance: &Instance<'a>| {
-            instance.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated())
+            instance.replica.as_ref().is_some_and(|replica| replica.is_serving && !replica.outdated())
         };
-        if !at_rest || !instances.iter().all(is_settled) {
+        if !is_idle || !instances.iter().all(is_settled) {
             self.plan.needs_another_pass = true;
             return None;
         }
-        let can_go = |instance: &Instance<'a>| {
+        let can_move = |instance: &Instance<'a>| {
             let replica = instance.replica.as_ref().filter(|replica| replica.record.node == from);
-            replica.is_some_and(|replica| !cluster.keeps_data(spec, replica.record))
+            replica.is_some_and(|replica| !cluster.is_stateful(spec, replica.record))
         };
-        instances.iter().rposition(can_go).map(|position| (position, to))
+        instances.iter().rposition(can_move).map(|position| (position, to))
     }
 }

@@ -5,7 +5,7 @@ use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, Verificat
 use super::timed_wait::TimedWait;
 use super::*;
 use crate::failure::{self, Failure};
-use crate::rollout::{Decision, Health, next};
+use crate::rollout::{Decision, ReplicaCounts, next_step};
 
 /// Time after an apply by which the nodes have tried to open a newly published port.
 const PORT_CHECK_DELAY_MS: u64 = 1_500;
@@ -48,7 +48,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let stays_broken = self.policy.failure_action == FailureAction::Continue
             && open.is_some_and(|open| open.target_hash == self.hash && open.has_failure() && open.step == 0);
         let worked = self.worked_without_replicas(records)
-            || open.map_or_else(|| records.iter().any(|record| self.works(record)), |open| open.worked_before);
+            || open.map_or_else(|| records.iter().any(|record| self.is_working(record)), |open| open.worked_before);
         rollout.worked_before = worked && !stays_broken;
         if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && update.is_from_command) {
             rollout.state = RolloutState::Paused;
@@ -75,16 +75,18 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// renamed, is sleeping, or is in the middle of a stop-first move. Only a service that worked is rolled back after
     /// a failure.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
-        let ServiceInput { deployment, update, name, spec, takes_over, .. } = self.input;
+        let ServiceInput { deployment, update, name, spec, takes_over_traffic: takes_over, .. } = self.input;
         let last_stable_ran =
             deployment.outcomes.baseline.is_some_and(|last_stable| deployment.outcomes.ran.contains(&last_stable));
         let was_in_use = |before: &ServiceSpec| spec.autoscale.is_some() || (before.replicas > 0 && last_stable_ran);
-        *takes_over || (records.is_empty() && update.before(name).is_some_and(was_in_use) && update.changes(name, spec))
+        *takes_over
+            || (records.is_empty() && update.stable_spec(name).is_some_and(was_in_use) && update.is_changed(name, spec))
     }
 
-    fn works(&self, record: &ReplicaDesired) -> bool {
-        observed(self.input.view, record).is_some_and(|seen| {
-            seen.outgoing.is_some() || matches!(seen.state, ReplicaState::Running | ReplicaState::Completed)
+    fn is_working(&self, record: &ReplicaDesired) -> bool {
+        observed(self.input.view, record).is_some_and(|observation| {
+            observation.outgoing.is_some()
+                || matches!(observation.state, ReplicaState::Running | ReplicaState::Completed)
         })
     }
 
@@ -97,7 +99,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if !is_frozen {
             return None;
         }
-        let hash = self.input.update.before(self.input.name)?.hash();
+        let hash = self.input.update.stable_spec(self.input.name)?.hash();
         let last_stable = self.input.deployment.outcomes.baseline?;
         if hash == self.hash || self.data_node(instance).is_some() {
             return None;
@@ -137,22 +139,22 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let replicas: Vec<&ExistingReplica<'a>> =
             instances.iter().filter_map(|instance| instance.replica.as_ref()).collect();
         let missing = created + self.waiting;
-        let all_serve = missing == 0 && replicas.iter().all(|replica| replica.is_good());
-        let moves_at_once = usize::from(all_serve);
-        let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(moves_at_once);
+        let all_serving = missing == 0 && replicas.iter().all(|replica| replica.is_verified());
+        let max_concurrent_moves = usize::from(all_serving);
+        let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(max_concurrent_moves);
         let mut chosen = BTreeSet::new();
-        let mut for_batches = Vec::new();
+        let mut batch_candidates = Vec::new();
         for (position, instance) in instances.iter().enumerate() {
             match self.timing_of(instance) {
                 Timing::Keep => {}
                 Timing::Now => chosen.extend([position]),
-                Timing::InBatch => for_batches.push(position),
+                Timing::InBatch => batch_candidates.push(position),
             }
         }
         if self.input.unmet.is_empty() && self.input.still_updating.is_empty() {
-            chosen.extend(for_batches.into_iter().take(batch));
+            chosen.extend(batch_candidates.into_iter().take(batch));
         } else if replicas.iter().any(|replica| replica.outdated()) {
-            self.plan.held_for =
+            self.plan.blocked_by =
                 if self.input.unmet.is_empty() { &self.input.still_updating } else { &self.input.unmet }.clone();
         }
         chosen
@@ -164,7 +166,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if keeps_spec && replica.stays {
             return Timing::Keep;
         }
-        if self.moving.contains(&instance.number) && replica.serves {
+        if self.moving.contains(&instance.number) && replica.is_serving {
             // A moving replica can be replaced during health verification, because its old copy is still serving. In
             // any other case, the move must finish first.
             return if replica.stays && replica.is_verifying() { Timing::Now } else { Timing::Keep };
@@ -172,39 +174,39 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         // The dependencies belong to the active revision, so they do not hold back a replica that moves with its old
         // spec.
         let can_start = self.input.unmet.is_empty() || !replica.same_spec;
-        let overlaps_while_it_moves = keeps_spec && can_start && self.order == ReplaceOrder::StartFirst;
-        if replica.can_stop_safely() || overlaps_while_it_moves { Timing::Now } else { Timing::InBatch }
+        let overlaps_during_move = keeps_spec && can_start && self.order == ReplaceOrder::StartFirst;
+        if replica.can_stop_safely() || overlaps_during_move { Timing::Now } else { Timing::InBatch }
     }
 
     fn has_failed(&self, replica: &ExistingReplica<'_>) -> bool {
         let attempt = self.input.deployment.attempt;
         replica.same_spec
-            && replica
-                .observed
-                .is_some_and(|seen| seen.attempt == attempt && seen.trial == Some(VerificationState::Failed))
+            && replica.observed.is_some_and(|observation| {
+                observation.attempt == attempt && observation.trial == Some(VerificationState::Failed)
+            })
     }
 
-    fn health(&self, cluster: &Cluster<'_>, replicas: &[&ExistingReplica<'a>], missing: usize) -> Health {
-        let mut health = Health { starting: missing as u32, ..Health::default() };
+    fn counts(&self, cluster: &Cluster<'_>, replicas: &[&ExistingReplica<'a>], missing: usize) -> ReplicaCounts {
+        let mut counts = ReplicaCounts { starting: missing as u32, ..ReplicaCounts::default() };
         for replica in replicas {
             let is_lost = !cluster.availability(replica.record.node).is_alive() && replica.stays;
-            let fails_untouched = replica.same_spec
+            let has_unrelated_failure = replica.same_spec
                 && replica.record.trial.is_none()
-                && replica.observed.is_some_and(|seen| seen.failures > 0);
-            let group = if replica.same_spec && replica.is_good() {
-                &mut health.good
-            } else if is_lost || fails_untouched {
-                &mut health.down
+                && replica.observed.is_some_and(|observation| observation.failures > 0);
+            let group = if replica.same_spec && replica.is_verified() {
+                &mut counts.verified
+            } else if is_lost || has_unrelated_failure {
+                &mut counts.down
             } else if self.has_failed(replica) {
-                &mut health.failed
+                &mut counts.failed
             } else if replica.same_spec || replica.can_stop_safely() {
-                &mut health.starting
+                &mut counts.starting
             } else {
-                &mut health.outdated
+                &mut counts.outdated
             };
             *group += 1;
         }
-        health
+        counts
     }
 
     /// Returns the policy's decision and the failure that caused it. Also checks newly published ports and route error
@@ -212,7 +214,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn decide(
         &mut self,
         rollout: &Rollout,
-        health: Health,
+        counts: ReplicaCounts,
         replicas: &[&ExistingReplica<'a>],
     ) -> (Decision, Option<Failure>) {
         let ServiceInput { view, facts, update, name, spec, .. } = self.input;
@@ -220,15 +222,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let monitors_errors = rollout.worked_before
             && update.can_roll_back()
             && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::has_max_5xx);
-        let errors = rollout.more_errors.as_ref().filter(|found| found.is_over_limit && found.attempt == attempt);
-        let taken = update.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
-        let failure = if monitors_errors { taken.or(errors.map(failure::of_error_rate)) } else { taken };
+        let errors =
+            rollout.more_errors.as_ref().filter(|increase| increase.is_over_limit && increase.attempt == attempt);
+        let port_failure = update.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
+        let failure = if monitors_errors { port_failure.or(errors.map(failure::of_error_rate)) } else { port_failure };
         match self.policy.failure_action {
             FailureAction::Rollback if failure.is_some() => return (Decision::Abort, failure),
             FailureAction::Pause if failure.is_some() => return (Decision::Pause, failure),
             FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => {}
         }
-        let decision = next(rollout, &self.policy, health, facts.wall_ms);
+        let decision = next_step(rollout, &self.policy, counts, facts.wall_ms);
         let ports_tried_ms = rollout.started_at_ms + PORT_CHECK_DELAY_MS;
         let awaits_ports = update.new_ports(name, spec).next().is_some()
             && (rollout.started_at_ms..ports_tried_ms).contains(&facts.wall_ms);
@@ -257,15 +260,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         replicas: &[&ExistingReplica<'a>],
         missing: usize,
     ) -> Option<usize> {
-        let health = self.health(cluster, replicas, missing);
+        let counts = self.counts(cluster, replicas, missing);
         let record = self.plan.rollout.as_mut()?;
-        record.step = health.good;
-        record.total = health.total();
+        record.step = counts.verified;
+        record.total = counts.total();
         if record.state != RolloutState::InProgress {
             return None;
         }
         let before = record.clone();
-        let (decision, failure) = self.decide(&before, health, replicas);
+        let (decision, failure) = self.decide(&before, counts, replicas);
         let Failure { reason, details } = failure.unwrap_or_default();
         let mut rollout = Rollout { reason, details, batch_ended_at_ms: None, ..before.clone() };
         let mut batch = 0;
@@ -275,7 +278,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 rollout.batch_ended_at_ms = before.batch_ended_at_ms;
             }
             Decision::Delay { since_ms, until_ms } => {
-                let is_after_last_batch = health.outdated == 0;
+                let is_after_last_batch = counts.outdated == 0;
                 let wait =
                     if is_after_last_batch { TimedWait::ErrorRate { since_ms } } else { TimedWait::Delay { since_ms } };
                 wait.write_to(&mut rollout);
@@ -284,7 +287,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Decision::Hold => {
                 rollout.reason = "it is waiting for replicas that are down for unrelated reasons".to_owned();
                 if rollout.reason != before.reason {
-                    self.audit("rollout_invariant_hold", [("down", health.down.to_string())]);
+                    self.audit("rollout_invariant_hold", [("down", counts.down.to_string())]);
                 }
             }
             Decision::Pause => rollout.state = RolloutState::Paused,

@@ -7,12 +7,12 @@ use super::*;
 /// Whether the replica's process is running. It may never count as serving, because its image may define a health check
 /// that it never passes.
 fn is_running(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
-    let is_up = |seen: &ReplicaObserved| {
-        matches!(seen.state, ReplicaState::Pending | ReplicaState::Degraded)
-            && seen.container_id.is_some()
-            && seen.code.is_none()
+    let is_up = |observation: &ReplicaObserved| {
+        matches!(observation.state, ReplicaState::Pending | ReplicaState::Degraded)
+            && observation.container_id.is_some()
+            && observation.code.is_none()
     };
-    replica.serves || (cluster.availability(replica.record.node).is_alive() && replica.observed.is_some_and(is_up))
+    replica.is_serving || (cluster.availability(replica.record.node).is_alive() && replica.observed.is_some_and(is_up))
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {

@@ -16,7 +16,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     ) {
         let only_serves_requests = self.input.receives_requests
             && self.input.spec.templates.is_none()
-            && self.input.constraints.is_free(self.input.spec);
+            && self.input.constraints.is_movable(self.input.spec);
         for standby in standbys {
             let replica = instances
                 .iter()
@@ -46,10 +46,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         for instance in instances {
             let Some(replica) = &instance.replica else { continue };
-            let own = replica.record.node;
-            let is_unresponsive = cluster.only_unreachable == Some(own) && replica.is_good() && replica.serves;
-            let is_as_planned = replica.stays && (is_unresponsive || (is_shut_down(replica) && replica.same_spec));
-            if !is_as_planned {
+            let primary_node = replica.record.node;
+            let is_unresponsive =
+                cluster.only_unreachable == Some(primary_node) && replica.is_verified() && replica.is_serving;
+            let needs_cover = replica.stays && (is_unresponsive || (is_shut_down(replica) && replica.same_spec));
+            if !needs_cover {
                 continue;
             }
             let Ok(id) = instance.id.standby() else { continue };
@@ -57,9 +58,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             if is_id_taken || cluster.has_anonymous_volumes(replica.record) {
                 continue;
             }
-            let Some(node) =
-                placer.place(cluster, instance.number, |node| node != own && self.may_go_to(None, instance, node))
-            else {
+            let Some(node) = placer.place(cluster, instance.number, |node| {
+                node != primary_node && self.may_place_on(None, instance, node)
+            }) else {
                 self.plan.needs_another_pass = true;
                 return;
             };
@@ -98,12 +99,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         standby: &ReplicaDesired,
     ) -> bool {
         let Some(node) = cluster.get(replica.record.node) else { return true };
-        if !replica.serves || !node.is_reporting || is_shut_down(replica) {
+        if !replica.is_serving || !node.is_reporting || is_shut_down(replica) {
             return true;
         }
         // Keep the standby for an unstable node. Otherwise, it would start and stop with every loss of contact.
-        let can_stand_in = standby.spec_hash == replica.record.spec_hash && standby.node != replica.record.node;
-        if !can_stand_in {
+        let can_substitute = standby.spec_hash == replica.record.spec_hash && standby.node != replica.record.node;
+        if !can_substitute {
             return false;
         }
         let Some(until_ms) = node.unstable_until_ms else { return false };
@@ -115,5 +116,5 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 /// Whether the replica was stopped by a node shutdown. A node that shuts down stops its containers before it becomes
 /// unresponsive.
 fn is_shut_down(replica: &ExistingReplica<'_>) -> bool {
-    replica.observed.is_some_and(|seen| seen.details.contains_key(jaco_types::SHUTDOWN_DETAIL))
+    replica.observed.is_some_and(|observation| observation.details.contains_key(jaco_types::SHUTDOWN_DETAIL))
 }

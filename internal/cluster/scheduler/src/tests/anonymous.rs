@@ -18,7 +18,7 @@ pub(super) fn reported(digit: usize, host: &str, service: &str, path: &str) -> V
 fn choice(of: &VolumeCopy, take: Option<&str>) -> CopyChoice {
     let take =
         take.map(|host| VolumeCopy::new(of.volume.clone(), node_id(host), deployment("shop"), of.source.clone()));
-    CopyChoice { volume: of.volume.clone(), take, instead_of: None, absent_on: Default::default() }
+    CopyChoice { volume: of.volume.clone(), selected: take, instead_of: None, absent_on: Default::default() }
 }
 
 pub(super) fn with_file(mut service: ServiceSpec) -> ServiceSpec {

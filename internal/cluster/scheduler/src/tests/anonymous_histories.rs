@@ -77,7 +77,7 @@ impl History {
             let lacks_it =
                 |node: &NodeId| World::is_alive(&view, *node) && !self.disks.contains_key(&(volume.clone(), *node));
             let absent_on = NODES.into_iter().map(node_id).filter(lacks_it).collect();
-            let choice = intent::CopyChoice { volume, take: None, instead_of: None, absent_on };
+            let choice = intent::CopyChoice { volume, selected: None, instead_of: None, absent_on };
             if let Ok((transaction, abandoned)) = choice.plan(&view, "local") {
                 self.world.commit(transaction).unwrap();
                 // The command reports the copy that it abandons, which may be a missing one that the database had

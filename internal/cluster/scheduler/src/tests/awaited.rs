@@ -37,7 +37,7 @@ fn take(world: &World, from: &str, to: &str) {
     let view = world.view();
     let lost = view.on_node::<VolumeCopy>(node_id(from)).next().unwrap();
     assert!(intent::is_awaited_by(&view, view.active_spec(&deployment("shop")).unwrap(), &service_name("db"), lost));
-    world.commit(intent::take_restored(&view, &[(lost, node_id(to))], "local").unwrap()).unwrap();
+    world.commit(intent::adopt_restored_copies(&view, &[(lost, node_id(to))], "local").unwrap()).unwrap();
 }
 
 #[test]

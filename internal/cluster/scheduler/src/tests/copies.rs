@@ -44,7 +44,7 @@ pub(super) fn move_volume(world: &World, from: &str, to: &str) -> Result<(), Use
 pub(super) fn choice(take: Option<&str>) -> CopyChoice {
     let take =
         take.map(|host| VolumeCopy::new(VOLUME.to_owned(), node_id(host), deployment("shop"), "data".to_owned()));
-    CopyChoice { volume: VOLUME.to_owned(), take, instead_of: None, absent_on: Default::default() }
+    CopyChoice { volume: VOLUME.to_owned(), selected: take, instead_of: None, absent_on: Default::default() }
 }
 
 pub(super) fn choose(world: &World, choice: &CopyChoice) -> Result<(), ErrorCode> {
@@ -83,7 +83,7 @@ fn a_copy_that_a_backup_replaces_is_diverged_once_every_node_knows_that_state() 
         let until_ms = world.view().now_ms();
         world.wait(600);
         world.set_node("b", NodeState::Ready);
-        let instead_of = Some(intent::AbandonedCopy::Restored { node: node_id("a"), saved_at_ms: 7 });
+        let instead_of = Some(intent::AbandonedCopy::Restored { node: node_id("a"), backup_time_ms: 7 });
         choose(&world, &CopyChoice { instead_of, ..choice(Some("b")) }).unwrap();
         let diverged = CopyState::Diverged(Divergence { from_ms: Some(7), until_ms });
         assert_eq!(copy().state, if is_diverged { diverged } else { CopyState::Outdated });
@@ -214,7 +214,7 @@ fn each_replica_has_its_own_copy_and_a_choice_must_name_one() {
 fn several_unassigned_copies_require_the_operator_to_choose_one() {
     let world = World::current(&["a", "b", "c"]);
     for host in ["b", "c"] {
-        world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
+        world.put(VolumeCopy { is_written: true, ..choice(Some(host)).selected.unwrap() });
     }
     deploy(&world, shop([("db", db())]));
     assert_waits(&world, "has data on b, c");
@@ -268,7 +268,7 @@ fn a_service_that_may_leave_its_data_never_waits_and_may_come_back_to_it() {
 
 /// Simulates a node reporting a volume that an earlier version left there.
 fn leave_behind(world: &World, host: &str) {
-    world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
+    world.put(VolumeCopy { is_written: true, ..choice(Some(host)).selected.unwrap() });
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_service_that_only_reads_goes_to_the_copy_that_was_brought_in_for_it() {
     let (world, mut reader) = (World::current(&["a", "b"]), db());
     let Some(Mount::Volume { read_only, .. }) = reader.container.mounts.first_mut() else { panic!("it has a volume") };
     *read_only = true;
-    world.put(VolumeCopy { is_written: true, generation: 1, ..choice(Some("b")).take.unwrap() });
+    world.put(VolumeCopy { is_written: true, generation: 1, ..choice(Some("b")).selected.unwrap() });
     deploy(&world, shop([("web", reader)]));
     assert_eq!(placed(&world), ["web b"]);
 }
@@ -417,8 +417,7 @@ fn a_service_that_only_reads_goes_to_the_copy_that_was_brought_in_for_it() {
 fn no_volume_moves_from_or_to_a_node_whose_data_is_not_accepted() {
     for restored_node in ["a", "b"] {
         let world = running();
-        let record =
-            jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id(restored_node)) };
+        let record = jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::initial(node_id(restored_node)) };
         world.commit(Transaction::new("test").put(record).clone()).unwrap();
         let error = move_volume(&world, "a", "b").unwrap_err();
         assert!(error.message.contains(&format!("`jaco node accept-data {restored_node}`")), "{error:?}");
@@ -431,8 +430,8 @@ fn no_volume_moves_from_or_to_a_node_whose_data_is_not_accepted() {
 #[test]
 fn new_data_avoids_a_node_whose_data_is_not_accepted_and_old_data_stays_there() {
     let world = running();
-    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id("b")) });
-    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id("a")) });
+    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::initial(node_id("b")) });
+    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::initial(node_id("a")) });
     deploy(&world, shop([("db", with_volume(service(0)))]));
     deploy(&world, shop([("db", with_volume(service(2)))]));
     assert_eq!(placed(&world), ["db a", "db c"]);
@@ -443,7 +442,7 @@ fn the_status_warns_about_a_second_copy_until_it_is_used_or_removed() {
     let world = running();
     let warning = || crate::unassigned_copy_warning(&world.view(), &shop([("db", db())])).unwrap_or_default();
     assert_eq!(warning(), "");
-    world.put(VolumeCopy { is_written: true, ..choice(Some("b")).take.unwrap() });
+    world.put(VolumeCopy { is_written: true, ..choice(Some("b")).selected.unwrap() });
     world.settle();
     assert!(warning().contains("`jaco volume use shop/data --node b`"), "{}", warning());
     assert_eq!(placed(&world), ["db a"]);

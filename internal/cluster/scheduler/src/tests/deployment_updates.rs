@@ -120,7 +120,7 @@ fn publishing(failure_action: FailureAction) -> World {
 fn report_taken_port(world: &World, node: &str) {
     let ports: UnavailablePorts = [((Protocol::Tcp, 8080), "address in use".to_owned())].into();
     let mut status = world.view().get::<NodeStatus>(&node_id(node).to_string()).unwrap().clone();
-    status.details.insert(PORTS_DETAIL.to_owned(), write_unavailable_ports(&ports).unwrap());
+    status.details.insert(PORTS_DETAIL.to_owned(), format_unavailable_ports(&ports).unwrap());
     world.put(status);
     world.plan_all();
 }

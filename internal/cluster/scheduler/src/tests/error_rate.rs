@@ -26,7 +26,7 @@ fn rolled_out(max_5xx_permille: Option<u32>) -> World {
 
 /// Reports the error counts per 1,000 responses before and since the change. Returns the number of writes.
 fn report(world: &World, before: u64, since: u64) -> usize {
-    let [before, since] = [before, since].map(|errors| ResponseStats { all: 1000, errors });
+    let [before, since] = [before, since].map(|errors| ResponseStats { total: 1000, errors });
     let usage = Usage {
         responses: [("shop.test".to_owned(), RouteResponseStats { before, since })].into(),
         ..Usage::default()

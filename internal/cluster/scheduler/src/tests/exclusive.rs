@@ -26,11 +26,11 @@ fn slot(owner: NodeId, released: bool) -> ExclusiveSlot {
 fn the_wait_exceeds_lease_plus_grace_by_a_second_even_on_a_slow_clock() {
     for millis in [1, 99, 100, 1_001, 9_999, 10_000, 123_457] {
         let terms = LeaseTerms { lease: Duration::from_millis(millis), grace: Duration::from_millis(2 * millis) };
-        assert!(terms.wait(None).as_secs_f64() >= 3.0 * millis as f64 / 1000.0 * 1.01 + 1.0);
+        assert!(terms.fencing_delay(None).as_secs_f64() >= 3.0 * millis as f64 / 1000.0 * 1.01 + 1.0);
     }
-    assert!(terms().wait(None) < Duration::from_millis(11_101));
+    assert!(terms().fencing_delay(None) < Duration::from_millis(11_101));
     let huge = LeaseTerms { lease: Duration::MAX, grace: Duration::MAX };
-    assert_eq!(huge.wait(None), Duration::MAX);
+    assert_eq!(huge.fencing_delay(None), Duration::MAX);
 }
 
 proptest! {
@@ -49,14 +49,14 @@ proptest! {
         let terms = LeaseTerms { lease: Duration::from_millis(lease_ms), grace: Duration::from_millis(longest_ms) };
         let own = ExclusiveSlot::time_to_stop(grace_ms.map(Duration::from_millis));
         let end = (terms.lease + own.min(terms.grace)).mul_f64(1.0 + slower);
-        prop_assert!(terms.wait(Some(own)) >= end + seconds(1));
-        prop_assert!(terms.wait(Some(own)) <= terms.wait(None));
+        prop_assert!(terms.fencing_delay(Some(own)) >= end + seconds(1));
+        prop_assert!(terms.fencing_delay(Some(own)) <= terms.fencing_delay(None));
         let grace = grace_ms.map_or(seconds(10), Duration::from_millis);
         prop_assert!(own >= grace && own < grace + seconds(1) || own == seconds(1));
 
         // Rounded up to whole seconds, because Docker accepts only whole seconds as a grace period.
         let bar = seconds(5 + 5) + seconds(grace.as_millis().div_ceil(1_000) as u64).min(seconds(30));
-        prop_assert!(LeaseTerms::default().wait(Some(own)) + Duration::from_millis(900) <= bar, "{grace:?}");
+        prop_assert!(LeaseTerms::default().fencing_delay(Some(own)) + Duration::from_millis(900) <= bar, "{grace:?}");
     }
 }
 
@@ -73,14 +73,18 @@ fn time_to_stop_rounds_the_grace_period_up_and_defaults_to_dockers() {
         ],
         [10_000, 1_000, 1_000, 3_000, 90_000]
     );
-    assert_eq!(terms().wait(Some(seconds(1))), terms().wait(None) - Duration::from_millis(3_030));
-    assert_eq!(terms().wait(Some(seconds(90))), terms().wait(None), "not more than the cluster's longest");
+    assert_eq!(terms().fencing_delay(Some(seconds(1))), terms().fencing_delay(None) - Duration::from_millis(3_030));
+    assert_eq!(
+        terms().fencing_delay(Some(seconds(90))),
+        terms().fencing_delay(None),
+        "not more than the cluster's longest"
+    );
 }
 
 /// Checks every combination of slot, owner, lease grant, election and time against the rule.
 #[test]
 fn may_start_follows_the_rule() {
-    let wait = terms().wait(None);
+    let wait = terms().fencing_delay(None);
     let slots = [None, Some(slot(A, false)), Some(slot(A, true)), Some(slot(B, false)), Some(slot(B, true))];
     let step = Duration::from_millis(700);
     for slot in &slots {
@@ -96,7 +100,7 @@ fn may_start_follows_the_rule() {
                             let other = NodeId(77);
                             let grants = [(owner, leased_at), (other, other_leased_at)];
                             let leases = Leases {
-                                elected: step * elected,
+                                elected_at: step * elected,
                                 leased_at: grants.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
                                 terms: terms(),
                             };
@@ -119,7 +123,7 @@ fn may_start_follows_the_rule() {
 #[test]
 fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator() {
     let held = slot(ExclusiveSlot::OLD_INCARNATION, false);
-    let leases = Leases { elected: Duration::ZERO, leased_at: BTreeMap::new(), terms: LeaseTerms::default() };
+    let leases = Leases { elected_at: Duration::ZERO, leased_at: BTreeMap::new(), terms: LeaseTerms::default() };
     for leases in [None, Some(leases)] {
         let facts = Facts { now: seconds(1_000_000), leases, ..Facts::default() };
         assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenReleased);
@@ -130,8 +134,13 @@ fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator
 #[test]
 fn epochs_grow_with_every_owner_and_with_the_log() {
     let id = ReplicaId::new("shop-db-0").unwrap();
-    let assignment =
-        |node| Assignment { replica: &id, node, stop_within: seconds(1), is_new: false, nothing_older_runs: false };
+    let assignment = |node| Assignment {
+        replica: &id,
+        node,
+        stop_within: seconds(1),
+        is_new: false,
+        older_containers_stopped: false,
+    };
     assert_eq!(acquire(Some(&slot(A, false)), &assignment(A), 100), None, "it has it already");
     let epoch = |slot: Option<&ExclusiveSlot>, node, index| acquire(slot, &assignment(node), index).unwrap().epoch;
     assert_eq!(epoch(None, A, 100), 100);
@@ -147,7 +156,13 @@ fn a_slot_that_stays_with_its_owner_has_the_longest_grace_of_any_container_that_
     let held = |stop_within| ExclusiveSlot { stop_within, ..slot(A, false) };
     let taken = |known: Option<u64>, wanted, nothing_older_runs| {
         let stop_within = seconds(wanted);
-        let assignment = Assignment { replica: &id, node: A, stop_within, is_new: false, nothing_older_runs };
+        let assignment = Assignment {
+            replica: &id,
+            node: A,
+            stop_within,
+            is_new: false,
+            older_containers_stopped: nothing_older_runs,
+        };
         acquire(Some(&held(known.map(seconds))), &assignment, 100)
     };
     assert_eq!(taken(Some(5), 8, false), Some(held(Some(seconds(8)))), "more at once, and the epoch stays");
@@ -157,7 +172,7 @@ fn a_slot_that_stays_with_its_owner_has_the_longest_grace_of_any_container_that_
     assert_eq!(taken(None, 3, true), Some(held(Some(seconds(3)))));
     assert_eq!(taken(Some(3), 3, true), None);
     let assignment =
-        Assignment { replica: &id, node: B, stop_within: seconds(3), is_new: false, nothing_older_runs: false };
+        Assignment { replica: &id, node: B, stop_within: seconds(3), is_new: false, older_containers_stopped: false };
     assert_eq!(
         acquire(Some(&held(Some(seconds(9)))), &assignment, 1).unwrap().stop_within,
         Some(seconds(3)),
@@ -176,7 +191,7 @@ fn owner_of(world: &World, id: &str) -> ExclusiveSlot {
 fn leases(world: &World, now: u64, leased_at: &[(&str, u64)]) {
     world.facts.borrow_mut().now = seconds(now);
     world.facts.borrow_mut().leases = Some(Leases {
-        elected: seconds(0),
+        elected_at: seconds(0),
         leased_at: leased_at.iter().map(|(name, at)| (node_id(name), seconds(*at))).collect(),
         terms: terms(),
     });
@@ -237,7 +252,7 @@ fn an_unresponsive_node_keeps_its_exclusive_replica_until_its_lease_expires() {
     world.settle();
     assert_eq!(world.replica("shop-db-0").hostname, host("a"), "nothing is known of its lease");
     leases(&world, 20, &[("a", 10), ("b", 20)]);
-    assert_eq!(world.plan().again_at, Some(seconds(10) + terms().wait(None)));
+    assert_eq!(world.plan().next_pass_at, Some(seconds(10) + terms().fencing_delay(None)));
     world.settle();
     assert_eq!(world.replica("shop-db-0").hostname, host("a"));
     assert_eq!(world.reason("shop").as_deref(), Some("node_down"));
@@ -269,7 +284,7 @@ fn a_replica_moves_after_the_grace_period_that_its_unresponsive_node_may_use() {
     leases(&world, 10, &[("a", 10), ("b", 10)]);
     world.settle();
     assert_eq!(allowed(&world), Some(seconds(3)), "the silent node may not know the shorter one");
-    assert_eq!(world.plan().again_at, Some(seconds(10) + terms().wait(Some(seconds(3)))));
+    assert_eq!(world.plan().next_pass_at, Some(seconds(10) + terms().fencing_delay(Some(seconds(3)))));
     leases(&world, 21, &[("a", 10), ("b", 21)]);
     world.settle();
     assert_eq!(world.replica("shop-db-0").hostname, host("b"));

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use intent::{Lookups, Pinning};
+use intent::{Lookups, PinMode};
 use jaco_types::ImageInfo;
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ enum Step {
         is_major: bool,
     },
     /// An apply with a changed setting, which resolves the tag.
-    Edit(Pinning),
+    Edit(PinMode),
     /// Scales to two replicas with `--split-data`, writes a row in the second, and scales back.
     Split,
 }
@@ -54,7 +54,7 @@ enum Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let further = prop_oneof![
         3 => any::<bool>().prop_map(|is_major| Step::MoveTag { is_major }),
-        3 => prop::sample::select(&[Pinning::Apply, Pinning::Apply, Pinning::Pull][..]).prop_map(Step::Edit),
+        3 => prop::sample::select(&[PinMode::Apply, PinMode::Apply, PinMode::Pull][..]).prop_map(Step::Edit),
         1 => Just(Step::Split),
     ];
     (events(), prop::collection::vec((any::<prop::sample::Index>(), further), 0..24)).prop_map(|(events, further)| {
@@ -102,7 +102,7 @@ impl History {
     }
 
     /// Pins the image as an apply does, and checks the resulting notices.
-    fn pinned(&self, mut spec: DeploymentSpec, pinning: Pinning) -> DeploymentSpec {
+    fn pinned(&self, mut spec: DeploymentSpec, pinning: PinMode) -> DeploymentSpec {
         let view = self.world.view();
         let found = ImageInfo { digest: format!("pg{}.{}", self.tag.0, self.tag.1), architectures: BTreeSet::new() };
         let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, Ok(found.clone()))));
@@ -110,10 +110,10 @@ impl History {
         pinning.pin(&view, &mut spec, &lookups, &configs).unwrap();
         if self.has_recorded_rows() && major(&spec) != self.major.as_deref() {
             assert!(
-                pinning == Pinning::Pull || view.active_spec(&spec.name).is_none(),
+                pinning == PinMode::Pull || view.active_spec(&spec.name).is_none(),
                 "an upgrade that nobody asked for"
             );
-            assert!(intent::image_changes(&view, &spec, &configs).iter().any(|change| change.is_hazardous));
+            assert!(intent::image_changes(&view, &spec, &configs).iter().any(|change| change.is_risky));
         }
         spec
     }
@@ -176,7 +176,7 @@ impl History {
         let absent = NODES.into_iter().filter(|name| self.is_up(name) && !self.disks.contains_key(&node_id(name)));
         let choice = intent::CopyChoice {
             volume: self.volume.on(take.map(node_id).or(self.home).unwrap_or(node_id("a"))),
-            take: take.map(|name| self.volume.first_record(node_id(name))),
+            selected: take.map(|name| self.volume.first_record(node_id(name))),
             instead_of: None,
             absent_on: absent.map(node_id).collect(),
         };
@@ -243,7 +243,9 @@ impl History {
                 self.only_there.remove(&node_id(name));
             }
             // The backup has all rows. It is restored to the volume's node, or replaces a copy on a lost node.
-            Event::Restore(name) if self.is_up(name) && intent::check_keeps_volumes(&view, node_id(name)).is_ok() => {
+            Event::Restore(name)
+                if self.is_up(name) && intent::check_volumes_not_abandoned(&view, node_id(name)).is_ok() =>
+            {
                 let is_lost = self.home.is_some_and(|home| !World::is_alive(&view, home));
                 // Without a spec, the command cannot create a volume that has a `name:`, or find one that is named
                 // after another node.
@@ -264,7 +266,7 @@ impl History {
             Event::Run => self.run(row),
             Event::Store(event) => {
                 let mut drained = self.drained.clone();
-                let with_data = |name: &str, service| self.pinned(self.volume.spec(name, service), Pinning::Apply);
+                let with_data = |name: &str, service| self.pinned(self.volume.spec(name, service), PinMode::Apply);
                 change_store(world, event, with_data, &mut drained);
                 self.drained = drained;
             }
@@ -286,7 +288,7 @@ fn a_copy_named_after_its_node_can_be_used_only_if_a_spec_identifies_its_owner()
     let take = Some(history.volume.first_record(node_id("b")));
     let choice = intent::CopyChoice {
         volume: history.volume.on(node_id("b")),
-        take,
+        selected: take,
         instead_of: None,
         absent_on: Default::default(),
     };

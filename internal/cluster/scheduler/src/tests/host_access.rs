@@ -104,7 +104,7 @@ fn every_requester_may_bind_a_path_that_all_nodes_allow_and_each_node_checks_it_
     let apply = |placement: Placement, permissions: Permissions| {
         let by = Requester::unscoped("ci", permissions);
         let spec = spec("shop", [("web", with_placement(web.clone(), placement))]);
-        let applied = intent::apply(&world.view(), &ApplyRequest { by, ..World::request(spec) });
+        let applied = intent::apply(&world.view(), &ApplyRequest { requester: by, ..World::request(spec) });
         let applied = applied.map_err(|error| error.code)?;
         world.commit(applied.transaction).unwrap();
         let key = DeploymentRevision::key_of(&deployment("shop"), applied.revision);
@@ -125,7 +125,7 @@ fn a_deployers_failed_update_does_not_roll_back_to_containers_with_host_access()
     world.apply(spec("shop", [("web", labeled(|web| web.pid = Some("host".to_owned())))]));
     world.settle();
     let request = ApplyRequest {
-        by: requester("ci", Role::Deployer, false),
+        requester: requester("ci", Role::Deployer, false),
         ..World::request(spec("shop", [("web", service(1))]))
     };
     world.commit(intent::apply(&world.view(), &request).unwrap().transaction).unwrap();

@@ -98,7 +98,7 @@ fn the_use_of_a_path_on_a_node_that_is_gone_counts_on_any_other_but_not_for_a_gl
 fn choice(take: Option<&str>) -> intent::CopyChoice {
     let take = take.map(|host| VolumeCopy::of_host_path("/srv/db", node_id(host), deployment("shop")));
     let volume = VolumeCopy::name_of_host_path("/srv/db");
-    intent::CopyChoice { volume, take, instead_of: None, absent_on: Default::default() }
+    intent::CopyChoice { volume, selected: take, instead_of: None, absent_on: Default::default() }
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl TrackedWorld {
     fn plan(&mut self) {
         self.world.facts.borrow_mut().now = Duration::from_secs(self.now);
         self.world.facts.borrow_mut().leases = Some(Leases {
-            elected: Duration::from_secs(100),
+            elected_at: Duration::from_secs(100),
             leased_at: self.leased_at.iter().map(|(id, at)| (*id, Duration::from_secs(*at))).collect(),
             terms: LeaseTerms { lease: Duration::from_secs(5), grace: Duration::from_secs(5) },
         });

@@ -115,7 +115,7 @@ fn an_abort_lets_a_running_migration_end() {
             ..seen
         });
         let abort = intent::RolloutCommand::Abort { revision: Some(2) };
-        let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
+        let aborted = intent::run_rollout_command(&world.view(), &deployment("shop"), None, abort, &Requester::local());
         world.commit(aborted.unwrap()).unwrap();
         world.wait(60);
         assert_eq!(world.replica("shop-migrate-0").revision, 2, "{state}");

@@ -31,11 +31,11 @@ impl History {
     fn choose(&mut self, take: Option<&str>) {
         let (view, take) = (self.world.view(), take.map(|name| self.record(node_id(name))));
         let volume = take.clone().unwrap_or_else(|| self.record(self.home.unwrap_or(node_id("a")))).volume;
-        let choice = intent::CopyChoice { volume, take, instead_of: None, absent_on: BTreeSet::new() };
+        let choice = intent::CopyChoice { volume, selected: take, instead_of: None, absent_on: BTreeSet::new() };
         let Ok((transaction, abandoned)) = choice.plan(&view, "local") else { return };
         self.world.commit(transaction).unwrap();
-        if choice.take.is_some() || abandoned == self.home.map(|home| crate::data::node_name(&view, home)) {
-            self.home = choice.take.map(|taken| taken.node);
+        if choice.selected.is_some() || abandoned == self.home.map(|home| crate::data::node_name(&view, home)) {
+            self.home = choice.selected.map(|taken| taken.node);
             self.drained.retain(|node| Some(*node) != self.home);
         }
     }

@@ -1,7 +1,7 @@
 //! Tests when a tag is resolved again, what happens to a pinned digest if that fails, and that replicas are placed
 //! where their image can run.
 
-use intent::{Lookups, Pinning};
+use intent::{Lookups, PinMode};
 use jaco_types::{ImageInfo, PullPolicy};
 
 use super::copies::{placed, shop};
@@ -35,7 +35,7 @@ pub(super) fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, Stri
 /// Applies a spec while every tag resolves to this response. Returns the digests of its services, and the warnings.
 fn apply(
     world: &World,
-    pinning: Pinning,
+    pinning: PinMode,
     mut spec: DeploymentSpec,
     response: &Result<ImageInfo, String>,
 ) -> Result<(String, Vec<UserError>), UserError> {
@@ -64,7 +64,7 @@ fn edited(mut service: ServiceSpec) -> ServiceSpec {
 
 fn pinned_to_old(service: ServiceSpec) -> World {
     let world = World::current(&["a"]);
-    apply(&world, Pinning::Pull, shop([("web", service)]), &image("old", &[])).unwrap();
+    apply(&world, PinMode::Pull, shop([("web", service)]), &image("old", &[])).unwrap();
     world
 }
 
@@ -80,12 +80,12 @@ fn a_tag_is_resolved_again_only_for_new_containers_or_on_request() {
         (Never, "- - - - - -"),
     ] {
         let changes = [
-            (Pinning::Apply, web(policy)),
-            (Pinning::Apply, ServiceSpec { replicas: 3, ..web(policy) }),
-            (Pinning::Apply, edited(web(policy))),
-            (Pinning::Restart, ServiceSpec { restarts: 1, ..web(policy) }),
-            (Pinning::Restart, web(policy)),
-            (Pinning::Pull, web(policy)),
+            (PinMode::Apply, web(policy)),
+            (PinMode::Apply, ServiceSpec { replicas: 3, ..web(policy) }),
+            (PinMode::Apply, edited(web(policy))),
+            (PinMode::Restart, ServiceSpec { restarts: 1, ..web(policy) }),
+            (PinMode::Restart, web(policy)),
+            (PinMode::Pull, web(policy)),
         ];
         let digests = changes.map(|(pinning, service)| {
             apply(&pinned_to_old(web(policy)), pinning, shop([("web", service)]), &image("new", &[])).unwrap().0
@@ -98,18 +98,18 @@ fn a_tag_is_resolved_again_only_for_new_containers_or_on_request() {
 fn an_apply_after_a_restart_keeps_the_pin() {
     let service = web(PullPolicy::PreferRemote);
     let world = pinned_to_old(ServiceSpec { restarts: 2, ..service.clone() });
-    assert_eq!(apply(&world, Pinning::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, "old");
+    assert_eq!(apply(&world, PinMode::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, "old");
 }
 
 #[test]
 fn nothing_is_pinned_below_the_feature_level_and_nothing_restarts_for_a_pin_above_it() {
     let spec = || shop([("web", web(PullPolicy::PreferRemote))]);
-    assert_eq!(apply(&World::new(&["a"]), Pinning::Apply, spec(), &image("new", &[])).unwrap().0, "-");
+    assert_eq!(apply(&World::new(&["a"]), PinMode::Apply, spec(), &image("new", &[])).unwrap().0, "-");
     let upgraded = World::current(&["a"]);
     upgraded.apply(spec());
-    assert_eq!(apply(&upgraded, Pinning::Apply, spec(), &image("new", &[])).unwrap().0, "-");
+    assert_eq!(apply(&upgraded, PinMode::Apply, spec(), &image("new", &[])).unwrap().0, "-");
     let restarted = shop([("web", ServiceSpec { restarts: 1, ..web(PullPolicy::PreferRemote) })]);
-    assert_eq!(apply(&upgraded, Pinning::Restart, restarted, &image("new", &[])).unwrap().0, "-");
+    assert_eq!(apply(&upgraded, PinMode::Restart, restarted, &image("new", &[])).unwrap().0, "-");
 }
 
 #[test]
@@ -118,20 +118,20 @@ fn a_service_keeps_its_image_with_a_warning_if_the_registry_does_not_respond() {
     for name in ["web", "renamed"] {
         let world = pinned_to_old(service.clone());
         let (digests, warnings) =
-            apply(&world, Pinning::Apply, shop([(name, edited(service.clone()))]), &unreachable_registry()).unwrap();
+            apply(&world, PinMode::Apply, shop([(name, edited(service.clone()))]), &unreachable_registry()).unwrap();
         assert_eq!(digests, "old");
         assert!(warnings[0].message.ends_with("stays on old: no such host"), "{warnings:?}");
     }
     let world = pinned_to_old(service.clone());
-    let rejected = apply(&world, Pinning::Pull, shop([("web", service.clone())]), &unreachable_registry()).unwrap_err();
+    let rejected = apply(&world, PinMode::Pull, shop([("web", service.clone())]), &unreachable_registry()).unwrap_err();
     assert_eq!(rejected.code, ErrorCode::ImagePullFailed);
     let other_tag =
-        apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &unreachable_registry());
+        apply(&world, PinMode::Apply, shop([("web", with_image(service, "app:2"))]), &unreachable_registry());
     let (digests, warnings) = other_tag.unwrap();
     assert!(digests == "-" && warnings[0].message.contains("its first pull"), "{digests} {warnings:?}");
     let unpinned = apply(
         &world,
-        Pinning::Pull,
+        PinMode::Pull,
         shop([("web", with_image(web(PullPolicy::Missing), "app:2"))]),
         &unreachable_registry(),
     );
@@ -143,11 +143,11 @@ fn with_always_new_containers_never_fall_back_to_the_old_image() {
     let service = web(PullPolicy::Always);
     let world = pinned_to_old(service.clone());
     assert_eq!(
-        apply(&world, Pinning::Apply, shop([("web", service.clone())]), &unreachable_registry()).unwrap().0,
+        apply(&world, PinMode::Apply, shop([("web", service.clone())]), &unreachable_registry()).unwrap().0,
         "old"
     );
     assert_eq!(
-        apply(&world, Pinning::Apply, shop([("web", edited(service))]), &unreachable_registry()).unwrap().0,
+        apply(&world, PinMode::Apply, shop([("web", edited(service))]), &unreachable_registry()).unwrap().0,
         "-"
     );
 }
@@ -158,9 +158,9 @@ fn a_job_follows_the_tag_of_its_service_and_another_service_does_not() {
     let job = ServiceSpec { replicas: 0, job: Some(Default::default()), ..service.clone() };
     let spec = |web: ServiceSpec| shop([("report", job.clone()), ("web", web), ("worker", service.clone())]);
     let world = World::current(&["a"]);
-    apply(&world, Pinning::Apply, spec(service.clone()), &image("old", &[])).unwrap();
+    apply(&world, PinMode::Apply, spec(service.clone()), &image("old", &[])).unwrap();
     assert_eq!(
-        apply(&world, Pinning::Apply, spec(edited(service.clone())), &image("new", &[])).unwrap().0,
+        apply(&world, PinMode::Apply, spec(edited(service.clone())), &image("new", &[])).unwrap().0,
         "new new old"
     );
 }
@@ -177,8 +177,8 @@ fn a_migration_never_runs_a_newer_image_than_its_service() {
         (spec(job.clone(), edited(service.clone())), "old old new"),
     ] {
         let world = World::current(&["a"]);
-        apply(&world, Pinning::Apply, spec(job.clone(), service.clone()), &image("old", &[])).unwrap();
-        assert_eq!(apply(&world, Pinning::Apply, changed, &image("new", &[])).unwrap().0, expected);
+        apply(&world, PinMode::Apply, spec(job.clone(), service.clone()), &image("old", &[])).unwrap();
+        assert_eq!(apply(&world, PinMode::Apply, changed, &image("new", &[])).unwrap().0, expected);
     }
 }
 
@@ -186,7 +186,7 @@ fn a_migration_never_runs_a_newer_image_than_its_service() {
 fn a_change_to_missing_gives_the_nodes_their_own_image_back() {
     let world = pinned_to_old(web(PullPolicy::PreferRemote));
     assert_eq!(
-        apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Missing))]), &unreachable_registry()).unwrap().0,
+        apply(&world, PinMode::Apply, shop([("web", web(PullPolicy::Missing))]), &unreachable_registry()).unwrap().0,
         "-"
     );
 }
@@ -195,11 +195,11 @@ fn a_change_to_missing_gives_the_nodes_their_own_image_back() {
 fn a_restart_during_a_rollback_takes_no_new_image() {
     let service = web(PullPolicy::PreferRemote);
     let world = pinned_to_old(service.clone());
-    apply(&world, Pinning::Pull, shop([("web", service.clone())]), &image("new", &[])).unwrap();
+    apply(&world, PinMode::Pull, shop([("web", service.clone())]), &image("new", &[])).unwrap();
     let back = intent::rollback(&world.view(), &deployment("shop"), Some(1), &Requester::local(), 5).unwrap();
     world.commit(back.transaction).unwrap();
     let restarted = shop([("web", ServiceSpec { restarts: 1, ..service })]);
-    assert_eq!(apply(&world, Pinning::Restart, restarted, &image("new", &[])).unwrap().0, "old");
+    assert_eq!(apply(&world, PinMode::Restart, restarted, &image("new", &[])).unwrap().0, "old");
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn an_image_for_an_emulator_gets_no_pin() {
         let (world, mut service) = (pinned_to_old(web(PullPolicy::PreferRemote)), web(PullPolicy::PreferRemote));
         world.put(Node { architecture: "amd64".to_owned(), ..node("a") });
         service.container.platform = Some(platform.to_owned());
-        assert_eq!(apply(&world, Pinning::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, expected);
+        assert_eq!(apply(&world, PinMode::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, expected);
     }
 }
 
@@ -216,8 +216,8 @@ fn an_image_for_an_emulator_gets_no_pin() {
 fn a_global_service_does_not_lose_a_node_to_a_new_image() {
     let world = mixed_cluster();
     let spec = || shop([("agent", with_placement(web(PullPolicy::PreferRemote), Placement::Global))]);
-    apply(&world, Pinning::Apply, spec(), &image("old", &["amd64", "arm64"])).unwrap();
-    let rejected = apply(&world, Pinning::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
+    apply(&world, PinMode::Apply, spec(), &image("old", &["amd64", "arm64"])).unwrap();
+    let rejected = apply(&world, PinMode::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
     assert!(rejected.message.contains("the service also runs on b"), "{rejected}");
 }
 
@@ -236,7 +236,7 @@ fn replicas_go_only_to_nodes_that_run_their_image() {
         (with_placement(web(PullPolicy::PreferRemote), Placement::Global), vec!["web b"]),
     ] {
         let world = mixed_cluster();
-        apply(&world, Pinning::Apply, shop([("web", service)]), &image("old", &["arm64", "s390x"])).unwrap();
+        apply(&world, PinMode::Apply, shop([("web", service)]), &image("old", &["arm64", "s390x"])).unwrap();
         assert_eq!(placed(&world), expected);
     }
 }
@@ -245,7 +245,7 @@ fn replicas_go_only_to_nodes_that_run_their_image() {
 fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
     let (world, mut service) = (mixed_cluster(), web(PullPolicy::PreferRemote));
     let rejected = |service: &ServiceSpec, architecture| {
-        apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
+        apply(&world, PinMode::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
     };
     let expected = "is built for s390x, but the service's eligible nodes are amd64, arm64";
     assert!(rejected(&service, "s390x").unwrap().message.contains(expected));
@@ -257,8 +257,8 @@ fn an_image_that_no_node_can_run_is_rejected_unless_platform_is_set() {
 #[test]
 fn an_image_that_does_not_run_where_the_data_is_does_not_take_the_service_down() {
     let (world, db) = (mixed_cluster(), with_volume(web(PullPolicy::PreferRemote)));
-    apply(&world, Pinning::Apply, shop([("db", db.clone())]), &image("old", &["arm64"])).unwrap();
-    let rejected = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
+    apply(&world, PinMode::Apply, shop([("db", db.clone())]), &image("old", &["arm64"])).unwrap();
+    let rejected = apply(&world, PinMode::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
     assert!(rejected.message.contains("the service's data is on b"), "{rejected}");
     assert_eq!(placed(&world), ["db b"]);
 }
@@ -276,7 +276,7 @@ fn deployer(limit: &[&str]) -> jaco_types::Requester {
 #[test]
 fn every_apply_takes_the_last_push_until_that_is_removed() {
     let (world, admin) = (pinned_to_old(web(PullPolicy::PreferRemote)), jaco_types::Requester::local());
-    let applied = || apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::PreferRemote))]), &image("new", &[]));
+    let applied = || apply(&world, PinMode::Apply, shop([("web", web(PullPolicy::PreferRemote))]), &image("new", &[]));
     for (tag, digest) in [("app", "one"), ("docker.io/library/app:latest", "two")] {
         push(&world, (tag, digest), &admin);
         assert_eq!(applied().unwrap().0, digest);
@@ -296,11 +296,11 @@ fn a_restart_takes_a_newer_push_for_its_own_service_only() {
     let (world, admin) = (World::current(&["a"]), jaco_types::Requester::local());
     push(&world, ("app", "one"), &admin);
     let both = shop([("a", web(PullPolicy::Never)), ("b", web(PullPolicy::Never))]);
-    apply(&world, Pinning::Apply, both, &unreachable_registry()).unwrap();
+    apply(&world, PinMode::Apply, both, &unreachable_registry()).unwrap();
     push(&world, ("app", "two"), &admin);
     let mut spec = world.view().active_spec(&"shop".parse().unwrap()).unwrap().clone();
     spec.services.get_mut("a").unwrap().restarts = 1;
-    assert_eq!(apply(&world, Pinning::Restart, spec, &unreachable_registry()).unwrap().0, "two one");
+    assert_eq!(apply(&world, PinMode::Restart, spec, &unreachable_registry()).unwrap().0, "two one");
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_push_reaches_only_the_services_that_its_identity_could_apply() {
     let spec = shop([("on-host", on_host), ("web", web(PullPolicy::PreferRemote))]);
     for (limit, expected) in [(&["blog"][..], "theirs theirs"), (&["shop"], "theirs pushed"), (&[], "theirs pushed")] {
         push(&world, ("app", "pushed"), &deployer(limit));
-        assert_eq!(apply(&world, Pinning::Apply, spec.clone(), &image("theirs", &[])).unwrap().0, expected);
+        assert_eq!(apply(&world, PinMode::Apply, spec.clone(), &image("theirs", &[])).unwrap().0, expected);
     }
     let result = intent::authorize_image_names(&World::current(&["a"]).view(), &spec, &deployer(&["shop"]));
     assert!(result.is_ok());
@@ -329,7 +329,7 @@ fn a_revoked_token_leaves_only_the_pushes_that_were_deployed() {
     let token = intent::NewToken { identity, hash, role, allows_privileged: false, deployments, certificate_keys };
     world.commit(intent::issue_token(&world.view(), token, 0, &jaco_types::Requester::local()).unwrap()).unwrap();
     push(&world, ("app", "deployed"), &ci);
-    apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Never))]), &unreachable_registry()).unwrap();
+    apply(&world, PinMode::Apply, shop([("web", web(PullPolicy::Never))]), &unreachable_registry()).unwrap();
     push(&world, ("postgres", "waiting"), &ci);
     world.commit(intent::revoke_token(&world.view(), &ci.identity, 0, "local").unwrap().0).unwrap();
     assert_eq!(Vec::from_iter(world.view().list::<jaco_types::PushedImage>().map(|push| &push.digest)), ["deployed"]);
@@ -338,7 +338,7 @@ fn a_revoked_token_leaves_only_the_pushes_that_were_deployed() {
 #[test]
 fn a_digest_pinned_at_first_pull_restarts_nothing_and_survives_a_registry_outage() {
     let (world, service) = (World::current(&["a"]), web(PullPolicy::PreferRemote));
-    let applied = |service| apply(&world, Pinning::Apply, shop([("web", service)]), &unreachable_registry()).unwrap().0;
+    let applied = |service| apply(&world, PinMode::Apply, shop([("web", service)]), &unreachable_registry()).unwrap().0;
     applied(service.clone());
     let (deployment, name, digest) = ("shop".parse().unwrap(), "web".parse().unwrap(), "first".to_owned());
     world.put(jaco_types::LatePin { deployment, service: name, spec_hash: service.hash(), digest });
@@ -352,22 +352,22 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
     let restarted = ServiceSpec { restarts: 1, ..usual.clone() };
     let held = "keeps its current one";
     for (pinning, service, tag, expected, expected_message) in [
-        (Pinning::Restart, restarted.clone(), "pg18.0", "pg17.1", held),
-        (Pinning::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
-        (Pinning::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
-        (Pinning::Restart, restarted, "pg17.2", "pg17.2", "has data and gets a different image"),
+        (PinMode::Restart, restarted.clone(), "pg18.0", "pg17.1", held),
+        (PinMode::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
+        (PinMode::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
+        (PinMode::Restart, restarted, "pg17.2", "pg17.2", "has data and gets a different image"),
         (
-            Pinning::Pull,
+            PinMode::Pull,
             usual.clone(),
             "pg18.0",
             "pg18.0",
             "gets a different image for app; the new image changes the major version",
         ),
-        (Pinning::Apply, db(PullPolicy::Always), "pg18.0", "pg18.0", "from 17 to 18"),
-        (Pinning::Apply, with_image(usual.clone(), "app:18"), "pg18.0", "pg18.0", "from 17 to 18"),
+        (PinMode::Apply, db(PullPolicy::Always), "pg18.0", "pg18.0", "from 17 to 18"),
+        (PinMode::Apply, with_image(usual.clone(), "app:18"), "pg18.0", "pg18.0", "from 17 to 18"),
     ] {
         let world = World::current(&["a"]);
-        assert_eq!(apply(&world, Pinning::Apply, shop([("db", usual.clone())]), &image("pg17.1", &[])).unwrap().1, []);
+        assert_eq!(apply(&world, PinMode::Apply, shop([("db", usual.clone())]), &image("pg17.1", &[])).unwrap().1, []);
         let (digests, warnings) = apply(&world, pinning, shop([("db", service)]), &image(tag, &[])).unwrap();
         assert!(
             digests == expected && warnings.len() == 1 && warnings[0].message.contains(expected_message),
@@ -385,8 +385,8 @@ fn the_services_and_jobs_with_the_pin_of_a_database_stay_with_it() {
         shop([("client", app.clone()), ("db", with_volume(app)), ("dump", dump)])
     };
     let world = World::current(&["a"]);
-    apply(&world, Pinning::Apply, spec(|service| service), &image("pg17", &[])).unwrap();
-    assert_eq!(apply(&world, Pinning::Apply, spec(edited), &image("pg18", &[])).unwrap().0, "pg17 pg17 pg17");
+    apply(&world, PinMode::Apply, spec(|service| service), &image("pg17", &[])).unwrap();
+    assert_eq!(apply(&world, PinMode::Apply, spec(edited), &image("pg18", &[])).unwrap().0, "pg17 pg17 pg17");
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn only_a_database_keeps_its_image_when_the_new_one_cannot_be_read() {
         let service = with_volume(with_image(web(PullPolicy::PreferRemote), name));
         let world = pinned_to_old(service.clone());
         let (digests, warnings) =
-            apply(&world, Pinning::Apply, shop([("web", edited(service))]), &image("unread", &[])).unwrap();
+            apply(&world, PinMode::Apply, shop([("web", edited(service))]), &image("unread", &[])).unwrap();
         assert!(digests == expected && warnings[0].message.contains("could not be compared"), "{digests} {warnings:?}");
     }
 }
@@ -404,10 +404,10 @@ fn only_a_database_keeps_its_image_when_the_new_one_cannot_be_read() {
 fn a_renamed_database_keeps_its_major_version() {
     for policy in [PullPolicy::PreferRemote, PullPolicy::Missing] {
         let (world, db) = (World::current(&["a"]), with_volume(web(policy)));
-        apply(&world, Pinning::Pull, shop([("db", db.clone())]), &image("pg16.1", &[])).unwrap();
+        apply(&world, PinMode::Pull, shop([("db", db.clone())]), &image("pg16.1", &[])).unwrap();
         let copy = world.view().list::<VolumeCopy>().next().unwrap().clone();
         world.put(VolumeCopy { is_written: true, ..copy });
-        let (digest, _) = apply(&world, Pinning::Apply, shop([("postgres", db)]), &image("pg17.0", &[])).unwrap();
+        let (digest, _) = apply(&world, PinMode::Apply, shop([("postgres", db)]), &image("pg17.0", &[])).unwrap();
         assert_eq!(digest, "pg16.1", "{policy:?}");
     }
 }
@@ -417,16 +417,16 @@ fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
     let db = |policy| shop([("db", with_volume(with_image(web(policy), "postgres")))]);
     for first in [PullPolicy::Missing, PullPolicy::PreferRemote] {
         let world = World::current(&["a"]);
-        apply(&world, Pinning::Apply, db(first), &image("pg15", &[])).unwrap();
+        apply(&world, PinMode::Apply, db(first), &image("pg15", &[])).unwrap();
         assert_eq!(
-            apply(&world, Pinning::Apply, db(PullPolicy::Missing), &image("pg16", &[])).unwrap(),
+            apply(&world, PinMode::Apply, db(PullPolicy::Missing), &image("pg16", &[])).unwrap(),
             ("pg15".into(), vec![])
         );
     }
     // It may already be running any version, so the registry's digest must not be pinned.
     let world = World::current(&["a"]);
     for response in [unreachable_registry(), image("pg16", &[])] {
-        let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &response).unwrap();
+        let (digest, warnings) = apply(&world, PinMode::Apply, db(PullPolicy::Missing), &response).unwrap();
         assert!(
             digest == "-" && warnings.len() == 1 && warnings[0].message.contains("has no pinned digest"),
             "{digest} {warnings:?}"
@@ -439,7 +439,7 @@ fn with_the_policy_missing_data_from_outside_stays_on_the_image_of_its_node() {
     let mut spec = shop([("db", with_volume(with_image(web(PullPolicy::Missing), "postgres")))]);
     let external = jaco_types::VolumeSpec { external: true, ..Default::default() };
     spec.volumes.insert("data".parse().unwrap(), external);
-    let (digest, warnings) = apply(&World::current(&["a"]), Pinning::Apply, spec, &image("pg16", &[])).unwrap();
+    let (digest, warnings) = apply(&World::current(&["a"]), PinMode::Apply, spec, &image("pg16", &[])).unwrap();
     assert!(digest == "-" && warnings[0].message.contains("has no pinned digest"), "{digest} {warnings:?}");
 }
 
@@ -447,7 +447,7 @@ fn with_the_policy_missing_data_from_outside_stays_on_the_image_of_its_node() {
 fn a_service_with_data_that_loses_its_pin_is_announced() {
     let world = pinned_to_old(with_volume(web(PullPolicy::PreferRemote)));
     let (_, warnings) =
-        apply(&world, Pinning::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &unreachable_registry())
+        apply(&world, PinMode::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &unreachable_registry())
             .unwrap();
     assert!(warnings[0].message.contains("may get a different image"), "{warnings:?}");
 }
@@ -461,13 +461,13 @@ fn a_built_database_takes_another_major_version_only_with_pull() {
     };
     let world = World::current(&["a"]);
     for digest in ["pg15.1", "pg15.2", "pg15.2"] {
-        apply(&world, Pinning::Apply, built(digest), &unreachable_registry()).unwrap();
+        apply(&world, PinMode::Apply, built(digest), &unreachable_registry()).unwrap();
     }
-    let unread = apply(&world, Pinning::Apply, built("unread"), &unreachable_registry()).unwrap_err();
+    let unread = apply(&world, PinMode::Apply, built("unread"), &unreachable_registry()).unwrap_err();
     assert!(unread.message.contains("could not be compared"), "{unread}");
-    let rejected = apply(&world, Pinning::Apply, built("pg16.1"), &unreachable_registry()).unwrap_err();
+    let rejected = apply(&world, PinMode::Apply, built("pg16.1"), &unreachable_registry()).unwrap_err();
     assert!(rejected.message.contains("from 15 to 16") && rejected.message.contains("--pull"), "{rejected}");
-    assert_eq!(apply(&world, Pinning::Pull, built("pg16.1"), &unreachable_registry()).unwrap().0, "pg16.1");
+    assert_eq!(apply(&world, PinMode::Pull, built("pg16.1"), &unreachable_registry()).unwrap().0, "pg16.1");
 }
 
 #[test]
@@ -476,7 +476,7 @@ fn another_path_for_the_data_is_announced() {
         let mut db = with_volume(web(PullPolicy::PreferRemote));
         let world = pinned_to_old(db.clone());
         change(&mut db);
-        format!("{:?}", apply(&world, Pinning::Apply, shop([("web", db)]), &image("old", &[])).unwrap().1)
+        format!("{:?}", apply(&world, PinMode::Apply, shop([("web", db)]), &image("old", &[])).unwrap().1)
     };
     fn mount_at(db: &mut ServiceSpec, path: &str) {
         let Mount::Volume { target, .. } = &mut db.container.mounts[0] else { unreachable!() };

@@ -14,7 +14,7 @@ fn per_replica(replicas: u32) -> DeploymentSpec {
 fn choice(take: Option<&str>) -> intent::CopyChoice {
     let take =
         take.map(|host| VolumeCopy::new("db-1".to_owned(), node_id(host), deployment("shop"), "db-1".to_owned()));
-    intent::CopyChoice { volume: "db-1".to_owned(), take, instead_of: None, absent_on: Default::default() }
+    intent::CopyChoice { volume: "db-1".to_owned(), selected: take, instead_of: None, absent_on: Default::default() }
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_volume_that_is_named_after_its_node_is_waited_for_and_replaced_by_that_of_a
     world.remove_node("a");
     assert_waits(&world, "shop/db-a was on a");
     let take = Some(VolumeCopy::new("db-c".to_owned(), node_id("c"), deployment("shop"), "db-c".to_owned()));
-    choose(&world, &intent::CopyChoice { volume: "db-c".to_owned(), take, ..choice(None) }).unwrap();
+    choose(&world, &intent::CopyChoice { volume: "db-c".to_owned(), selected: take, ..choice(None) }).unwrap();
     assert_eq!(placed(&world), ["db c"]);
 }
 
@@ -105,7 +105,7 @@ fn the_other_hosts_keep_their_volumes_when_one_is_removed() {
 fn the_status_warns_about_a_second_copy_of_a_replicas_volume() {
     let world = World::current(&["a", "b"]);
     deploy(&world, per_replica(1));
-    world.put(VolumeCopy { is_written: true, ..choice(Some("b")).take.unwrap() });
+    world.put(VolumeCopy { is_written: true, ..choice(Some("b")).selected.unwrap() });
     let question = crate::unassigned_copy_warning(&world.view(), &per_replica(1)).unwrap();
     assert!(question.starts_with("shop/db-1 is in use on a, but b also has data"), "{question}");
 }
@@ -134,8 +134,11 @@ fn a_replica_with_only_outdated_copies_reports_that_and_can_reuse_its_own() {
     world.put(written("db-b", "b").superseded());
     world.apply(per_node(with_placement(service(2), hosts(&["a", "b"]))));
     assert_waits(&world, "has an outdated or diverged copy of volume shop/db-b");
-    choose(&world, &intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) })
-        .unwrap();
+    choose(
+        &world,
+        &intent::CopyChoice { volume: "db-b".to_owned(), selected: Some(written("db-b", "b")), ..choice(None) },
+    )
+    .unwrap();
     assert_eq!(placed(&world), ["db a", "db b"]);
     assert!(!world.view().is_superseded("db-a", node_id("a")), "the other replica has lost its volume");
 }
@@ -159,7 +162,7 @@ fn sharing_a_per_node_volume_warns_and_abandoning_it_needs_confirmation() {
     world.settle();
     world.commit(intent::uncordon(&world.view(), &host("b"), "local").unwrap()).unwrap();
     world.report_ready("b");
-    let back = intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) };
+    let back = intent::CopyChoice { volume: "db-b".to_owned(), selected: Some(written("db-b", "b")), ..choice(None) };
     assert_eq!(choose(&world, &back), Err(ErrorCode::Usage));
 }
 

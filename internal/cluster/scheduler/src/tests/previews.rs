@@ -93,7 +93,10 @@ fn a_name_is_free_again_only_when_its_data_is_gone() {
         let (data_node, other) = if data.node == node_id("a") { ("a", "b") } else { ("b", "a") };
         world.commit(intent::delete(&world.view(), &deployment(NAME), "local").unwrap().transaction).unwrap();
         world.settle();
-        assert!(world.view().is_left_by_preview(&data) && !world.view().is_left_by_preview(&copies(&world, "shop")[0]));
+        assert!(
+            world.view().is_data_of_ended_preview(&data)
+                && !world.view().is_data_of_ended_preview(&copies(&world, "shop")[0])
+        );
         let clear =
             |node| world.commit(record_cleared(&world.view(), &record(&world).unwrap(), node_id(node)).unwrap());
         clear(other).unwrap();
@@ -105,7 +108,9 @@ fn a_name_is_free_again_only_when_its_data_is_gone() {
             world.remove_node(data_node);
         } else {
             world.set_node(data_node, NodeState::Ready);
-            world.commit(intent::forget_copy(&world.view(), &data.volume, data.node, "system").unwrap()).unwrap();
+            world
+                .commit(intent::delete_copy_record(&world.view(), &data.volume, data.node, "system").unwrap())
+                .unwrap();
             pass(&world, 0);
             assert!(record(&world).is_some(), "the node may have a volume without a record");
             clear(data_node).unwrap();

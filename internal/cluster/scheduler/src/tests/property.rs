@@ -226,10 +226,14 @@ fn leave_data_behind(world: &World) {
         if details.and_then(|details| details.get("message")).is_some_and(|message| message.contains("is on a, which"))
         {
             let instead_of = Some(intent::AbandonedCopy::Named("a".to_owned()));
-            let choice =
-                intent::CopyChoice { volume: volume.clone(), take: None, instead_of, absent_on: Default::default() };
+            let choice = intent::CopyChoice {
+                volume: volume.clone(),
+                selected: None,
+                instead_of,
+                absent_on: Default::default(),
+            };
             world.commit(choice.plan(&view, "local").unwrap().0).unwrap();
-            world.commit(intent::forget_copy(&world.view(), &volume, node_id("a"), "local").unwrap()).unwrap();
+            world.commit(intent::delete_copy_record(&world.view(), &volume, node_id("a"), "local").unwrap()).unwrap();
         }
     }
 }

@@ -77,7 +77,7 @@ proptest! {
             }
             let explained = explain(&world.view(), &format!("{name}/web")).unwrap();
             prop_assert_eq!(explained.host.is_some(), promised.len() == replicas as usize);
-            prop_assert!(explained.host.is_some() || explained.others.iter().all(|(_, rejection)| rejection.is_some()));
+            prop_assert!(explained.host.is_some() || explained.other_nodes.iter().all(|(_, rejection)| rejection.is_some()));
         }
     }
 

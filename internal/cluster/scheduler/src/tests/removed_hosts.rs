@@ -76,7 +76,7 @@ fn an_apply_knows_which_replica_its_data_keeps_on_a_removed_host() {
         [(&["b", "c"][..], "shop-db-0", true), (&["b"], "shop-db-0", false), (&["a"], "shop-db-1", false)]
     {
         assert_eq!(
-            crate::is_kept_by_data(&world.view(), &pinned(hosts), &world.replica(replica)),
+            crate::is_pinned_by_data(&world.view(), &pinned(hosts), &world.replica(replica)),
             is_kept,
             "{hosts:?}"
         );

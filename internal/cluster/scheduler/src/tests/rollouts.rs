@@ -29,7 +29,8 @@ pub(super) fn rollout(world: &World) -> Rollout {
 }
 
 pub(super) fn command(world: &World, command: RolloutCommand) -> Result<(), ErrorCode> {
-    let transaction = intent::command_rollouts(&world.view(), &deployment("shop"), None, command, &Requester::local());
+    let transaction =
+        intent::run_rollout_command(&world.view(), &deployment("shop"), None, command, &Requester::local());
     transaction.map(|transaction| drop(world.commit(transaction).unwrap())).map_err(|error| error.code)
 }
 
@@ -53,7 +54,7 @@ fn the_next_batch_waits_for_verification_and_the_delay() {
     assert_eq!((revisions(&world), rollout(&world).step), (vec![2, 2, 1, 1], 1));
     world.observe("shop-web-1", ReplicaState::Running, None);
     world.plan_all();
-    assert_eq!(world.plan().again_at, Some(Duration::from_secs(130)));
+    assert_eq!(world.plan().next_pass_at, Some(Duration::from_secs(130)));
     world.wait(29);
     assert_eq!(revisions(&world), [2, 2, 1, 1]);
     world.wait(1);

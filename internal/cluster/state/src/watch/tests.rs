@@ -120,8 +120,8 @@ async fn the_ring_buffer_is_bounded_in_bytes() {
     for highest in 1..=50 {
         rig.count(highest);
         let state = rig.hub.shared.read();
-        assert!(state.ring_cost <= 4_000);
-        assert_eq!(state.ring_cost, state.ring.iter().map(|(_, cost)| cost).sum::<usize>());
+        assert!(state.used_bytes <= 4_000);
+        assert_eq!(state.used_bytes, state.ring.iter().map(|(_, cost)| cost).sum::<usize>());
     }
     assert_eq!(snapshot_index(slow.next().await), Some(50));
     // A single batch exceeds the limit, so the watcher receives a snapshot instead.
@@ -296,5 +296,5 @@ fn a_batch_costs_at_least_its_bytes() {
         transaction.put(counter("a", 1)).delete::<RevisionCounter>("b").audit("apply", [("name", "x".repeat(1_000))]);
     });
     let Outcome::Committed { batch: Some(batch), .. } = outcome else { panic!("{outcome:?}") };
-    assert!(batch.cost() > 1_000 + batch.changes[0].after.as_ref().unwrap().body.len());
+    assert!(batch.estimated_bytes() > 1_000 + batch.changes[0].after.as_ref().unwrap().body.len());
 }

@@ -27,7 +27,7 @@ pub(crate) enum PartError {
     )]
     NeverFreeOfJobs,
     #[error("{}", NodeMark::data_waits_message(.host))]
-    DataWaits { host: String },
+    DataAwaitsAcceptance { host: String },
     #[error("{name} was just moved off the node; try again")]
     VolumeMoved { name: String },
     #[error("a restore can include at most {max} volumes per node; restore them one at a time")]
@@ -44,7 +44,7 @@ impl From<PartError> for UserError {
     fn from(error: PartError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            PartError::NodeLost { .. } | PartError::DataWaits { .. } => coded(ErrorCode::DataMissing),
+            PartError::NodeLost { .. } | PartError::DataAwaitsAcceptance { .. } => coded(ErrorCode::DataMissing),
             PartError::ConnectionClosed | PartError::Aborted => coded(ErrorCode::Unreachable),
             PartError::RestoreRunning | PartError::NeverFreeOfJobs | PartError::VolumeMoved { .. } => {
                 coded(ErrorCode::Conflict)

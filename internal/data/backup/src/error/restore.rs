@@ -18,18 +18,18 @@ pub(crate) enum RestoreError {
          with --node"
     )]
     SharedByNodes { name: String },
-    #[error("the volume for {name} on {host} belongs to deployment {maker}, so it was left unchanged; {advice}")]
-    OwnedByOtherDeployment { name: String, host: String, maker: DeploymentName, advice: String },
+    #[error("the volume for {name} on {host} belongs to deployment {owner}, so it was left unchanged; {advice}")]
+    OwnedByOtherDeployment { name: String, host: String, owner: DeploymentName, advice: String },
     #[error(
         "{name} on {host} is skipped because it was backed up under deployment {other}; restore it with `jaco \
          backup restore {name}`"
     )]
     SavedUnderOther { name: String, host: String, other: DeploymentName },
     #[error(
-        "{deployment} and {rival} both claim volume {volume} on {host}, and neither the node nor the backup \
+        "{deployment} and {other} both claim volume {volume} on {host}, and neither the node nor the backup \
          identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
     )]
-    UnknownCreator { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
+    UnknownCreator { deployment: DeploymentName, other: DeploymentName, volume: String, host: String },
     #[error(
         "cannot determine the owner of {name} because {host} did not list its volumes ({reason}); nothing was \
          restored; run the command again once {host} responds or is marked down"
@@ -52,8 +52,8 @@ pub(crate) enum RestoreError {
          once a service in its deployment needs it."
     )]
     NotAwaited { name: String, host: String },
-    #[error("{name} is external to the cluster and is not included in backups; {ways_out}")]
-    External { name: String, ways_out: String },
+    #[error("{name} is external to the cluster and is not included in backups; {advice}")]
+    External { name: String, advice: String },
     #[error("no node is available for {name}: {advice}; then run the command again")]
     NoNewNode { name: String, advice: String },
     /// `latest` is the time that the operator specified.

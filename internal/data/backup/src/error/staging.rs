@@ -43,7 +43,7 @@ impl StagingError {
 /// unchanged.
 pub(crate) fn with_settings_hint(error: UserError) -> UserError {
     match StagingError::recognize(&error) {
-        Some(known) => UserError { message: known.to_string(), ..error },
+        Some(staging_error) => UserError { message: staging_error.to_string(), ..error },
         None => error,
     }
 }

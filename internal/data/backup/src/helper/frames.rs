@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     /// The child's standard error.
     Stderr,
     /// The bytes that the child has read and written so far, as two 64-bit numbers.
-    Traffic,
+    IoCounters,
     /// The child's exit code. This is the last frame.
     Exited,
 }
@@ -33,8 +33,8 @@ pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
 }
 
 fn decode_kind(kind: u8) -> io::Result<Kind> {
-    use Kind::{Exited, Request, Stderr, Stdout, Traffic, Tunnel, TunnelEnd};
-    let kinds = [Request, Tunnel, TunnelEnd, Stdout, Stderr, Traffic, Exited];
+    use Kind::{Exited, IoCounters, Request, Stderr, Stdout, Tunnel, TunnelEnd};
+    let kinds = [Request, Tunnel, TunnelEnd, Stdout, Stderr, IoCounters, Exited];
     kinds.into_iter().find(|known| *known as u8 == kind).ok_or_else(|| io::Error::other("invalid frame"))
 }
 

@@ -12,18 +12,18 @@ use crate::Backups;
 
 pub(super) async fn duplicate(
     backups: &Backups,
-    order: &Fetch,
+    command: &Fetch,
     output: &Output<PartAnswer>,
 ) -> Result<Reached, UserError> {
     let volumes = &backups.parts().volumes;
     let report = |activity: &str| progress(output, activity, 0);
-    for wanted in &order.volumes {
-        let mut source = volumes.disk().open(&wanted.saved_name).await?;
-        let deployment = DeploymentName::new(&wanted.deployment).ok();
-        let mut target = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
+    for requested in &command.volumes {
+        let mut source = volumes.disk().open(&requested.saved_name).await?;
+        let deployment = DeploymentName::new(&requested.deployment).ok();
+        let mut target = volumes.open_for_restore(&requested.engine_name, deployment.as_ref(), &report).await?;
         check_disk_space(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
         // A node that just came back up may still be running a container on the source volume.
-        let locked = [wanted.saved_name.clone(), target.name.clone()];
+        let locked = [requested.saved_name.clone(), target.name.clone()];
         let _lock = volumes.disk().lock_volumes(&locked, &report).await?;
         report("copying");
         target.volume.restore(source.pack().await?).await?;

@@ -31,11 +31,11 @@ struct Target {
 pub(super) async fn restore(
     backups: &Backups,
     access: &Access,
-    order: &Fetch,
+    request: &Fetch,
     commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
     let mut targets = Vec::new();
-    let result = fetch_and_replace(backups, access, order, commands, &mut targets).await;
+    let result = fetch_and_replace(backups, access, request, commands, &mut targets).await;
     for scratch in targets.into_iter().filter_map(|target| target.scratch) {
         // The node retries a failed cleanup on its own.
         drop(scratch.discard().await);
@@ -46,14 +46,14 @@ pub(super) async fn restore(
 async fn fetch_and_replace(
     backups: &Backups,
     access: &Access,
-    order: &Fetch,
+    request: &Fetch,
     mut commands: CommandStream<'_>,
     targets: &mut Vec<Target>,
 ) -> Result<(), UserError> {
     let output = commands.output;
     let report = |activity: &str| progress(output, activity, 0);
     let fetch_and_lock = async {
-        fetch(backups, access, order, output, targets).await?;
+        fetch(backups, access, request, output, targets).await?;
         let Order::Hold(_) = commands.acknowledge(Reached::default()).await? else {
             return Err(PartError::Aborted.into());
         };
@@ -61,7 +61,7 @@ async fn fetch_and_replace(
         let lock = backups.parts().volumes.disk().lock_volumes(&names, &report).await?;
         for target in targets.iter_mut() {
             let replaces_content = target.scratch.is_some();
-            if replaces_content && !order.discards_content {
+            if replaces_content && !request.discards_content {
                 report("saving the current content while services are stopped");
                 target.open.volume.save_content().await?;
             }
@@ -114,53 +114,53 @@ async fn replace(targets: &mut [Target], mut commands: CommandStream<'_>) -> Res
 async fn fetch(
     backups: &Backups,
     access: &Access,
-    order: &Fetch,
+    request: &Fetch,
     output: &Output<PartAnswer>,
     targets: &mut Vec<Target>,
 ) -> Result<(), UserError> {
     let volumes = &backups.parts().volumes;
-    if order.volumes.len() > Staging::MAX_VOLUMES {
+    if request.volumes.len() > Staging::MAX_VOLUMES {
         return Err(PartError::TooManyVolumes { max: Staging::MAX_VOLUMES }.into());
     }
     let report = |activity: &str| progress(output, activity, 0);
-    let mut needed = 0;
-    let mut free = u64::MAX;
-    for wanted in &order.volumes {
-        let deployment = DeploymentName::new(&wanted.deployment).ok();
-        let mut open = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
+    let mut needed_bytes = 0;
+    let mut free_bytes = u64::MAX;
+    for requested in &request.volumes {
+        let deployment = DeploymentName::new(&requested.deployment).ok();
+        let mut open = volumes.open_for_restore(&requested.engine_name, deployment.as_ref(), &report).await?;
         let is_direct = open.volume.begin_fill().await?;
         let usage = open.volume.measure().await?;
-        let saved_bytes = if order.discards_content { 0 } else { usage.used_bytes };
+        let saved_bytes = if request.discards_content { 0 } else { usage.used_bytes };
         // A restore unpacks next to the current content, so the data is briefly on disk twice.
-        needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + saved_bytes };
-        free = free.min(usage.free_bytes);
+        needed_bytes += if is_direct { requested.bytes } else { 2 * requested.bytes + saved_bytes };
+        free_bytes = free_bytes.min(usage.free_bytes);
         let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&open.name).await?) };
         targets.push(Target { open, scratch });
     }
-    check_disk_space(needed, free)?;
+    check_disk_space(needed_bytes, free_bytes)?;
     let names =
         targets.iter().map(|target| target.scratch.as_ref().map_or(target.open.name.clone(), |scratch| scratch.name()));
-    download(backups, access, order.volumes.iter().zip(Vec::from_iter(names)), output).await
+    download(backups, access, request.volumes.iter().zip(Vec::from_iter(names)), output).await
 }
 
 /// Downloads and discards each volume, one at a time, so that a restore test needs no more disk space than a backup.
 pub(super) async fn test_restore(
     backups: &Backups,
     access: &Access,
-    order: &Fetch,
+    request: &Fetch,
     output: &Output<PartAnswer>,
 ) -> Result<Reached, UserError> {
     let mut reached = Reached::default();
-    for wanted in &order.volumes {
+    for requested in &request.volumes {
         let mut scratch = output.until_disconnected(backups.parts().volumes.disk().scratch("/drill")).await?;
         let fetched = async {
-            check_disk_space(wanted.bytes, scratch.measure().await?.free_bytes)?;
-            download(backups, access, [(wanted, scratch.name())].into_iter(), output).await?;
+            check_disk_space(requested.bytes, scratch.measure().await?.free_bytes)?;
+            download(backups, access, [(requested, scratch.name())].into_iter(), output).await?;
             scratch.measure().await
         };
         let fetched = output.until_disconnected(fetched).await;
         drop(scratch.discard().await);
-        reached.bytes.insert(wanted.saved_name.clone(), fetched?.used_bytes);
+        reached.bytes.insert(requested.saved_name.clone(), fetched?.used_bytes);
     }
     Ok(reached)
 }
@@ -169,17 +169,21 @@ pub(super) async fn test_restore(
 async fn download(
     backups: &Backups,
     access: &Access,
-    wanted: impl Iterator<Item = (&fetch::Volume, String)>,
+    requested: impl Iterator<Item = (&fetch::Volume, String)>,
     output: &Output<PartAnswer>,
 ) -> Result<(), UserError> {
     let mut by_snapshot: BTreeMap<&String, Vec<_>> = BTreeMap::new();
-    for (saved, volume) in wanted {
+    for (saved, volume) in requested {
         by_snapshot.entry(&saved.snapshot).or_default().push((volume, volume_path(&saved.saved_name)));
     }
     progress(output, "fetching", 0);
     for (snapshot, volumes) in by_snapshot {
         let command = Command::Fetch(snapshot.clone(), volumes);
-        backups.parts().restic.run(access, &command, &|traffic| progress(output, "fetching", traffic.written)).await?;
+        backups
+            .parts()
+            .restic
+            .run(access, &command, &|counters| progress(output, "fetching", counters.written))
+            .await?;
     }
     Ok(())
 }

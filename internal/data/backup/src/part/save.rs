@@ -16,11 +16,11 @@ use crate::{Backups, added_bytes, copies};
 pub(super) async fn save(
     backups: &Backups,
     access: &Access,
-    order: &Save,
+    command: &Save,
     commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
     let mut staging = Staging::default();
-    let result = stage_and_upload(backups, access, order, commands, &mut staging).await;
+    let result = stage_and_upload(backups, access, command, commands, &mut staging).await;
     if result.is_ok() {
         staging.cache().await;
     } else {
@@ -39,8 +39,8 @@ async fn stage_and_upload(
     let output = commands.output;
     let disk = backups.parts().volumes.disk();
     let report = |activity: &str| progress(output, activity, 0);
-    let others = order.engine_names.iter().skip(1).cloned().collect();
-    let limit = FrozenBackup::new(others, Duration::from_millis(order.freeze_limit_ms))?.limit();
+    let other_volumes = order.engine_names.iter().skip(1).cloned().collect();
+    let limit = FrozenBackup::new(other_volumes, Duration::from_millis(order.freeze_limit_ms))?.limit();
     let mut names = order.engine_names.clone();
     let copy_live = async {
         let present = disk.list().await?;
@@ -71,7 +71,7 @@ async fn stage_and_upload(
     let (freeze, settled) = output.until_disconnected(copy_live).await?;
 
     let mut next = None;
-    let wait_for_others = async {
+    let wait_for_peers = async {
         if freeze.waits {
             next = Some(commands.acknowledge(Reached::default()).await?);
         }
@@ -79,16 +79,16 @@ async fn stage_and_upload(
     };
     // The freeze is short and is not canceled if the caller disconnects, so that the node knows when the containers
     // resume.
-    let frozen = staging.freeze(settled, limit, wait_for_others, &report).await?;
+    let frozen = staging.freeze(settled, limit, wait_for_peers, &report).await?;
 
     let upload = async {
         let next = if let Some(next) = next { next } else { commands.acknowledge(Reached::default()).await? };
         let Order::Upload(Upload { tags, time_ms }) = next else { return Err(PartError::Aborted.into()) };
         let volumes =
             staging.copies().iter().zip(&names).map(|(copy, name)| (copy.name(), volume_path(name))).collect();
-        let command = Command::SaveVolumes(volumes, SnapshotMetadata { host: backups.own_host(), time_ms, tags });
+        let command = Command::SaveVolumes(volumes, SnapshotMetadata { host: backups.local_hostname(), time_ms, tags });
         report("sending");
-        backups.write(access, &command, &|traffic| progress(output, "sending", traffic.read)).await
+        backups.write(access, &command, &|counters| progress(output, "sending", counters.read)).await
     };
     let stdout = output.until_disconnected(upload).await?;
     let frozen_ms = u64::try_from(frozen.as_millis()).unwrap_or(u64::MAX);
@@ -102,8 +102,8 @@ async fn wait_settled(
     settled: Box<dyn Settled>,
 ) -> Result<(Order, Option<Box<dyn Settled>>), UserError> {
     let mut next = std::pin::pin!(commands.acknowledge(reached));
-    if let Ok(order) = timeout(SETTLED_TIMEOUT, &mut next).await {
-        return Ok((order?, Some(settled)));
+    if let Ok(command) = timeout(SETTLED_TIMEOUT, &mut next).await {
+        return Ok((command?, Some(settled)));
     }
     drop(settled);
     Ok((next.await?, None))
@@ -115,7 +115,7 @@ async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), Us
     let view = backups.current_view().await?;
     let node = backups.parts().node;
     if view.awaits_data_acceptance(node) {
-        return Err(PartError::DataWaits { host: copies::host_of(&view, node) }.into());
+        return Err(PartError::DataAwaitsAcceptance { host: copies::host_of(&view, node) }.into());
     }
     match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_superseded()) {
         Some(moved) => Err(PartError::VolumeMoved { name: moved.name() }.into()),

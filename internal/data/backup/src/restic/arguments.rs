@@ -52,12 +52,16 @@ impl Command {
     }
 }
 
-pub(super) fn plan(access: &Access, command: &Command, installed: &Installation) -> (HelperRequest, HelperResources) {
-    let mut request = HelperRequest { program: installed.restic.clone(), ..HelperRequest::default() };
+pub(super) fn plan(
+    access: &Access,
+    command: &Command,
+    installation: &Installation,
+) -> (HelperRequest, HelperResources) {
+    let mut request = HelperRequest { program: installation.restic.clone(), ..HelperRequest::default() };
     let mut resources = HelperResources::default();
-    resources.read(&installed.restic);
-    add_command(&mut request, &mut resources, command, installed.version);
-    add_repository(&mut request, &mut resources, access, command, installed);
+    resources.mount_read_only(&installation.restic);
+    add_command(&mut request, &mut resources, command, installation.version);
+    add_repository(&mut request, &mut resources, access, command, installation);
     // Read-only commands skip the cache, which would hide damage from a restore test.
     if command.writes() {
         resources.volumes.push((CACHE_VOLUME.to_owned(), CACHE_PATH.to_owned(), true));
@@ -101,8 +105,8 @@ fn add_command(request: &mut HelperRequest, resources: &mut HelperResources, com
             request.add(&["key", "add", "--new-password-file", "password", "--user", "jacod", "--host", "cluster"]);
         }
         Command::Snapshots => request.add(&["snapshots", "--json"]),
-        Command::SaveVolumes(volumes, label) => {
-            request.add_backup(label);
+        Command::SaveVolumes(volumes, metadata) => {
+            request.add_backup(metadata);
             // Size and modification time are unreliable for memory-mapped files, so read every file.
             request.add(&["--force"]);
             for (volume, path) in volumes {
@@ -110,8 +114,8 @@ fn add_command(request: &mut HelperRequest, resources: &mut HelperResources, com
                 request.add(&[path]);
             }
         }
-        Command::SaveCluster(dir, label) => {
-            request.add_backup(label);
+        Command::SaveCluster(dir, metadata) => {
+            request.add_backup(metadata);
             resources.paths.push((dir.clone(), CLUSTER_PATH.to_owned(), false));
             // Image blobs are content-addressed, so those in the last snapshot need not be read again.
             request.add(&["--ignore-inode", CLUSTER_PATH]);
@@ -153,7 +157,7 @@ fn add_repository(
     resources: &mut HelperResources,
     access: &Access,
     command: &Command,
-    installed: &Installation,
+    installation: &Installation,
 ) {
     let secrets = &access.secrets;
     request.set("RESTIC_REPOSITORY", &access.address.to_string());
@@ -163,30 +167,30 @@ fn add_repository(
             request.add(&["--option", "sftp.command=/jacod restic-helper --connect"]);
             request.tunnel = Some(TunnelEnd::Client);
         }
-        Address::Directory(path) => resources.directory(path, command.writes(), *command == Command::Init),
+        Address::Directory(path) => resources.mount_repository(path, command.writes(), *command == Command::Init),
         Address::S3(_) => {
             resources.has_network = true;
             request.environment.extend(secrets.variables.clone());
-            installed.proxy_variables.iter().for_each(|(name, value)| request.set(name, value));
+            installation.proxy_variables.iter().for_each(|(name, value)| request.set(name, value));
             if !secrets.authority.is_empty() {
                 request.write("authority.pem", secrets.authority.clone().into());
                 request.add(&["--cacert", "authority.pem"]);
-            } else if let Some(file) = &installed.ca_bundle {
-                resources.read(file);
+            } else if let Some(file) = &installation.ca_bundle {
+                resources.mount_read_only(file);
                 request.set("SSL_CERT_FILE", &file.to_string_lossy());
             }
         }
         Address::Sftp(SftpAddress { user, host, port, .. }) => {
             resources.has_network = true;
-            resources.read(&installed.ssh);
+            resources.mount_read_only(&installation.ssh);
             // ssh refuses to run as a user that has no name.
-            resources.read("/etc/passwd".as_ref());
+            resources.mount_read_only("/etc/passwd".as_ref());
             request.write("ssh-key", secrets.ssh_key.clone());
             request.write("known-hosts", secrets.known_hosts.clone().into());
             let ssh = format!(
                 "sftp.command={} -F none -i ssh-key -oIdentitiesOnly=yes -oBatchMode=yes -oUserKnownHostsFile=known-hosts \
                  -oStrictHostKeyChecking=yes -oConnectTimeout=20 -oServerAliveInterval=20 -p {port} -l {user} {host} -s sftp",
-                installed.ssh.display()
+                installation.ssh.display()
             );
             request.add(&["--option", &ssh]);
         }

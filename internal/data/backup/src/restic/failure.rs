@@ -40,8 +40,8 @@ pub(crate) fn missing(repository: &str) -> UserError {
     error(ErrorCode::RepositoryUnavailable, "missing", text)
 }
 
-pub(super) fn slow(repository: &str, seconds: u64, messages: &str) -> UserError {
-    let excerpt = if messages.trim().is_empty() { String::new() } else { format!(" ({})", quote(messages)) };
+pub(super) fn slow(repository: &str, seconds: u64, stderr: &str) -> UserError {
+    let excerpt = if stderr.trim().is_empty() { String::new() } else { format!(" ({})", quote(stderr)) };
     let text = format!("repository {repository} made no progress for {seconds} s{excerpt}; check its server");
     error(ErrorCode::RepositoryUnavailable, "slow", text)
 }
@@ -79,10 +79,10 @@ pub(super) fn is_omission(line: &str) -> bool {
     has_any(&line.to_lowercase(), &["could not load snapshot", "failed to load snapshot", "ignoring \""])
 }
 
-/// Converts a failure into an error. `messages` is restic's standard error, with secrets redacted.
-pub(super) fn classify(repository: &str, command: &Command, messages: &str) -> UserError {
-    let lower = messages.to_lowercase();
-    let excerpt = quote(messages);
+/// Converts a failure into an error. `stderr` is restic's standard error, with secrets redacted.
+pub(super) fn classify(repository: &str, command: &Command, stderr: &str) -> UserError {
+    let lower = stderr.to_lowercase();
+    let excerpt = quote(stderr);
     if lower.contains("wrong password or no key found") {
         let text = format!(
             "the key cannot decrypt repository {repository}; the repository belongs to another cluster or \
@@ -137,13 +137,13 @@ pub(super) fn classify(repository: &str, command: &Command, messages: &str) -> U
 }
 
 /// Returns the first line and the `Fatal:` line. The first often contains the cause, such as an `ssh` error.
-pub(super) fn quote(messages: &str) -> String {
+pub(super) fn quote(stderr: &str) -> String {
     let plain = |line: &str| {
         let object = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
         let message = object.get("message").or(object.pointer("/error/message")).and_then(|message| message.as_str());
         message.unwrap_or(line).lines().next().unwrap_or_default().trim().to_owned()
     };
-    let lines = Vec::from_iter(messages.lines().map(plain).filter(|line| !line.is_empty()));
+    let lines = Vec::from_iter(stderr.lines().map(plain).filter(|line| !line.is_empty()));
     let fatal = lines.iter().skip(1).find(|line| line.starts_with("Fatal:"));
     let quoted = lines.first().into_iter().chain(fatal).map(|line| line.trim_start_matches("Fatal: "));
     let quoted = Vec::from_iter(quoted.map(|line| format!("{line:.MAX_QUOTED_CHARS$}"))).join("; ");
@@ -186,9 +186,9 @@ mod tests {
             ("unread", false, "Warning: at least one source file could not be read"),
             ("other", false, ""),
         ];
-        for (reason, ends_the_run, messages) in cases {
-            assert!(has_reason(&classify("/r", &Command::Prune, messages), reason), "{messages}");
-            assert_eq!(messages.lines().any(is_fatal), ends_the_run, "{messages}");
+        for (reason, ends_the_run, stderr) in cases {
+            assert!(has_reason(&classify("/r", &Command::Prune, stderr), reason), "{stderr}");
+            assert_eq!(stderr.lines().any(is_fatal), ends_the_run, "{stderr}");
         }
     }
 
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn the_cause_is_quoted_in_one_line() {
-        let messages =
+        let stderr =
             "subprocess ssh: Host key verification failed.\n{\"message\":\"Fatal: unable to open\\nIs there\"}\n";
-        assert_eq!(quote(messages), "subprocess ssh: Host key verification failed.; unable to open");
+        assert_eq!(quote(stderr), "subprocess ssh: Host key verification failed.; unable to open");
     }
 }

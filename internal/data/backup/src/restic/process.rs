@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::arguments::{Installation, plan};
-use super::{Access, Command, Restic, ResticOutput, Traffic, failure};
+use super::{Access, Command, IoCounters, Restic, ResticOutput, failure};
 use crate::address::Address;
 use crate::error::ProcessError;
 use crate::helper::frames::Kind;
@@ -56,36 +56,36 @@ impl Restic for ResticBinary {
         &'a self,
         access: &'a Access,
         command: &'a Command,
-        progress: &'a (dyn Fn(Traffic) + Sync),
+        progress: &'a (dyn Fn(IoCounters) + Sync),
     ) -> Call<'a, ResticOutput> {
         Box::pin(async move {
-            let (order, needs) = plan(access, command, &installation(&access.address).await?);
-            let launched = launch(&*self.launcher, needs, &order).await;
+            let (request, resources) = plan(access, command, &installation(&access.address).await?);
+            let launched = launch(&*self.launcher, resources, &request).await;
             let (mut input, frames) = launched.map_err(|error| {
                 if is_missing_path(&error) && error.message.contains(&access.address.to_string()) {
                     return failure::missing(&access.name());
                 }
                 error
             })?;
-            let run = Run { access, command, progress, frames };
+            let run = ResticProcess { access, command, progress, frames };
             let (Some(node), Some(tunnels)) = (&access.other_node, &self.tunnels) else {
-                return run.follow(None).await;
+                return run.wait(None).await;
             };
-            let (requests, mut sent) = mpsc::channel(16);
+            let (requests, mut receiver) = mpsc::channel(16);
             let directory = access.address.to_string();
             let creates = *command == Command::Init;
             let first = stream::iter([RepositoryBytes { directory, creates, ..Default::default() }]);
-            let all = first.chain(stream::poll_fn(move |context| sent.poll_recv(context))).boxed();
+            let all = first.chain(stream::poll_fn(move |context| receiver.poll_recv(context))).boxed();
             let forwarding = async { forward_responses(tunnels.open(node, all).await?, &mut input).await };
             let mut forwarding = std::pin::pin!(forwarding.map_err(|error| repository_node_error(node, error)));
-            let printed = tokio::select! {
+            let output = tokio::select! {
                 biased;
-                printed = run.follow(Some(requests)) => printed?,
+                output = run.wait(Some(requests)) => output?,
                 result = &mut forwarding => return Err(result.err().unwrap_or_else(|| interrupted("the SFTP server exited"))),
             };
             // The other node's disk may hang during its final sync.
             let slow = |_| failure::slow(&access.name(), STALL_TIMEOUT.as_secs(), "");
-            timeout(STALL_TIMEOUT, forwarding).await.map_err(slow)?.map(|()| printed)
+            timeout(STALL_TIMEOUT, forwarding).await.map_err(slow)?.map(|()| output)
         })
     }
 }
@@ -139,16 +139,16 @@ async fn version_of(restic: &Path) -> Result<(u32, u32), UserError> {
     })
 }
 
-struct Run<'a> {
+struct ResticProcess<'a> {
     access: &'a Access,
     command: &'a Command,
-    progress: &'a (dyn Fn(Traffic) + Sync),
+    progress: &'a (dyn Fn(IoCounters) + Sync),
     frames: FromHelper,
 }
 
-impl Run<'_> {
+impl ResticProcess<'_> {
     /// Waits for restic to succeed, and returns its output.
-    async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<ResticOutput, UserError> {
+    async fn wait(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<ResticOutput, UserError> {
         let mut file = match self.command {
             Command::DumpStore(_, path) => {
                 Some(tokio::fs::File::create(path).await.map_err(ProcessError::StoreNotWritten)?)
@@ -162,8 +162,8 @@ impl Run<'_> {
         let limit = if is_short { SHORT_COMMAND_TIMEOUT } else { STALL_TIMEOUT };
         let mut deadline = Instant::now() + limit;
         let mut transferred = 0;
-        let mut printed = Vec::new();
-        let mut messages = Messages::default();
+        let mut output = Vec::new();
+        let mut stderr = StderrBuffer::default();
         loop {
             let next = async {
                 let (kind, data) = self.frames.next().await?;
@@ -174,7 +174,7 @@ impl Run<'_> {
                 Ok::<_, UserError>((kind, data))
             };
             let Ok(frame) = timeout_at(deadline, next).await else {
-                return Err(failure::slow(&self.access.name(), limit.as_secs(), &messages.text(self.access)));
+                return Err(failure::slow(&self.access.name(), limit.as_secs(), &stderr.text(self.access)));
             };
             let (kind, mut data) = frame?;
             let has_failed = match (kind, &mut file) {
@@ -182,16 +182,16 @@ impl Run<'_> {
                     file.write_all(&data).await.map(|()| false).map_err(ProcessError::StoreNotWritten)?
                 }
                 (Kind::Stdout, None) => {
-                    printed.extend_from_slice(&data);
-                    printed.len() > MAX_OUTPUT_BYTES
+                    output.extend_from_slice(&data);
+                    output.len() > MAX_OUTPUT_BYTES
                 }
-                (Kind::Stderr, _) => messages.add(&data),
-                (Kind::Traffic, _) => {
+                (Kind::Stderr, _) => stderr.add(&data),
+                (Kind::IoCounters, _) => {
                     let read = data.try_get_u64().unwrap_or(0);
-                    let traffic = Traffic { read, written: data.try_get_u64().unwrap_or(0) };
-                    (self.progress)(traffic);
-                    if !is_short && traffic.read + traffic.written >= transferred + MIN_PROGRESS_BYTES {
-                        (deadline, transferred) = (Instant::now() + limit, traffic.read + traffic.written);
+                    let counters = IoCounters { read, written: data.try_get_u64().unwrap_or(0) };
+                    (self.progress)(counters);
+                    if !is_short && counters.read + counters.written >= transferred + MIN_PROGRESS_BYTES {
+                        (deadline, transferred) = (Instant::now() + limit, counters.read + counters.written);
                     }
                     false
                 }
@@ -200,7 +200,7 @@ impl Run<'_> {
                 (Kind::Request | Kind::Tunnel | Kind::TunnelEnd, _) => false,
             };
             if has_failed {
-                return Err(failure::classify(&self.access.name(), self.command, &messages.text(self.access)));
+                return Err(failure::classify(&self.access.name(), self.command, &stderr.text(self.access)));
             }
         }
         if let Some(file) = &mut file {
@@ -210,21 +210,21 @@ impl Run<'_> {
             drop(tunnel.send(RepositoryBytes { is_end: true, ..Default::default() }).await);
         }
         // The last line may lack a newline.
-        messages.add(b"\n");
-        let omission = messages.omission.map(|line| failure::quote(&self.access.secrets.redact(&line)));
-        Ok(ResticOutput { output: printed, omission })
+        stderr.add(b"\n");
+        let omission = stderr.omission.map(|line| failure::quote(&self.access.secrets.redact(&line)));
+        Ok(ResticOutput { output, omission })
     }
 }
 
 /// restic's standard error.
 #[derive(Default)]
-struct Messages {
+struct StderrBuffer {
     tail: Vec<u8>,
     /// The first line that reports an omitted snapshot. Retry messages may push it out of `tail`.
     omission: Option<String>,
 }
 
-impl Messages {
+impl StderrBuffer {
     /// Appends output, and returns whether it completed a line that reports a fatal error.
     fn add(&mut self, chunk: &[u8]) -> bool {
         let after_last_break = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -272,20 +272,22 @@ mod tests {
         let (_input, frames) =
             launch(&Scripted(frames), HelperResources::default(), &Default::default()).await.unwrap();
         let began = Instant::now();
-        let error =
-            Run { access: &access, command: &command, progress: &|_| {}, frames }.follow(None).await.unwrap_err();
+        let error = ResticProcess { access: &access, command: &command, progress: &|_| {}, frames }
+            .wait(None)
+            .await
+            .unwrap_err();
         (error, began.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]
     async fn stalled_repository_times_out() {
-        let traffic = |second: u64| {
-            encode(Kind::Traffic, &[second.min(400) * MIN_PROGRESS_BYTES, second].map(u64::to_be_bytes).concat())
+        let counters = |second: u64| {
+            encode(Kind::IoCounters, &[second.min(400) * MIN_PROGRESS_BYTES, second].map(u64::to_be_bytes).concat())
         };
         for (command, seconds) in
             [(Command::Prune, 400 + STALL_TIMEOUT.as_secs()), (Command::Open, SHORT_COMMAND_TIMEOUT.as_secs())]
         {
-            let (error, took) = failure_of(command, (1..2000).map(traffic).collect()).await;
+            let (error, took) = failure_of(command, (1..2000).map(counters).collect()).await;
             assert_eq!((error.details["reason"].as_str(), took), ("slow", seconds));
         }
     }

@@ -29,32 +29,32 @@ impl PlanInputs<'_> {
     }
 
     /// Whether a node is occupied by another replica's copy of the lost volume, either already or through this plan.
-    fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
+    fn is_occupied(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
-        let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
+        let mut other_steps = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
         if is_per_host(view, lost) && lost.awaits_restore() {
-            let heir = replacement_on(view, lost, node);
+            let replacement = replacement_on(view, lost, node);
             return has_replacement(view, lost, node)
-                || others.any(|step| replacement_on(view, &step.copy, node).is_alternative_to(&heir));
+                || other_steps.any(|step| replacement_on(view, &step.copy, node).is_alternative_to(&replacement));
         }
         view.copy_on(&lost.volume, node).is_some_and(|other| !other.writers.is_empty())
-            || others.any(|step| step.copy.volume == lost.volume)
+            || other_steps.any(|step| step.copy.volume == lost.volume)
     }
 
     /// Returns the number of lost hosts whose copy of this global service volume has no new node yet.
-    fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
+    fn waiting_host_count(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
         let view = self.view;
         let is_awaited_data_of_host = lost.awaits_restore() && is_per_host(view, lost);
         if !is_awaited_data_of_host {
             return 0;
         }
-        let Some(any) = view.list::<Node>().next() else { return 0 };
-        let heir = replacement_on(view, lost, any.id);
+        let Some(any_node) = view.list::<Node>().next() else { return 0 };
+        let replacement = replacement_on(view, lost, any_node.id);
         let is_waiting =
             |other: &&VolumeCopy| other.awaits_restore() && plan.steps.iter().all(|step| step.copy != **other);
         copies::with_data(view)
             .filter(is_waiting)
-            .filter(|other| replacement_on(view, other, any.id).is_alternative_to(&heir))
+            .filter(|other| replacement_on(view, other, any_node.id).is_alternative_to(&replacement))
             .count()
     }
 
@@ -66,7 +66,7 @@ impl PlanInputs<'_> {
         copy.awaits_restore()
             && is_per_host(self.view, copy)
             && !nodes.is_empty()
-            && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
+            && nodes.into_iter().all(|node| self.is_occupied(plan, node, copy))
     }
 
     /// Returns the new node for a lost copy, or advice on how to make one available. `saved_at_ms` is the time of
@@ -87,26 +87,26 @@ impl PlanInputs<'_> {
                 copy.name()
             )));
         }
-        let homes = restore_targets(view, spec, &copy.volume);
+        let targets = restore_targets(view, spec, &copy.volume);
         let is_colocated = |other: &VolumeCopy| {
             other.node == copy.node
-                && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
+                && targets.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
         };
         // This copy and the copies that must be co-located with it.
         let colocated = Vec::from_iter(copies::with_data(view).filter(|other| is_colocated(other)).chain([copy]));
         let planned = plan.steps.iter().find(|step| is_colocated(&step.copy)).map(|step| step.node);
         let chosen = self.chosen_node()?;
-        let anchor = planned.or_else(|| self.node_of_its_writers(copy));
+        let anchor = planned.or_else(|| self.writers_node(copy));
 
-        let is_possible = |node: &NodeId| {
+        let is_eligible = |node: &NodeId| {
             // A node that just died still counts as ready for a short time.
             let has_responded = !self.listed.unanswered.contains_key(&node_name(view, *node));
-            let is_as_required = [chosen, anchor].iter().flatten().all(|required| node == required);
+            let is_required_node = [chosen, anchor].iter().flatten().all(|required| node == required);
             // Never overwrite another replica's copy.
-            let is_free = !colocated.iter().any(|lost| self.is_taken(plan, *node, lost));
-            has_responded && is_as_required && is_free
+            let is_free = !colocated.iter().any(|lost| self.is_occupied(plan, *node, lost));
+            has_responded && is_required_node && is_free
         };
-        let nodes = Vec::from_iter(homes.nodes.iter().copied().filter(is_possible));
+        let nodes = Vec::from_iter(targets.nodes.iter().copied().filter(is_eligible));
 
         if let Some(node_with_same_name) =
             self.node_with_same_name(copy).filter(|node| nodes.contains(node) && is_per_host(view, copy))
@@ -117,7 +117,7 @@ impl PlanInputs<'_> {
         let is_chosen = planned.is_some() || chosen.is_some();
         if !is_chosen
             && !nodes.is_empty()
-            && colocated.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
+            && colocated.iter().any(|lost| self.waiting_host_count(plan, lost) > nodes.len())
         {
             let host = copies::host_of(view, copy.node);
             return Ok(Err(format!(
@@ -127,7 +127,7 @@ impl PlanInputs<'_> {
         }
         Ok(self.lowest_cost_node(plan, copy, nodes)?.ok_or_else(|| {
             // Suggest deleting a copy only if that frees up a node.
-            let frees_node = |node: &NodeId| homes.with_outdated_copy.contains(node) && is_possible(node);
+            let frees_node = |node: &NodeId| targets.with_outdated_copy.contains(node) && is_eligible(node);
             let blocking = Vec::from_iter(self.nodes_with_outdated_copy(copy).into_iter().filter(frees_node));
             if let Some(note) = copies::diverged_note(view, copy, &blocking) {
                 return format!("add a node. {note}");
@@ -136,10 +136,10 @@ impl PlanInputs<'_> {
             if let Some(advice) = outdated_copy_advice(view, copy, &hosts, saved_at_ms) {
                 return advice;
             }
-            if homes.pinned_to.is_empty() {
+            if targets.pinned_to.is_empty() {
                 return "add a node that can run its services and has no other replica's copy".to_owned();
             }
-            let hosts = Vec::from_iter(homes.pinned_to.iter().cloned()).join(", ");
+            let hosts = Vec::from_iter(targets.pinned_to.iter().cloned()).join(", ");
             format!("its `hosts` are {hosts}. Add a node with one of these names, or apply different `hosts`")
         }))
     }
@@ -154,7 +154,7 @@ impl PlanInputs<'_> {
     }
 
     /// Returns the live node that has another volume of the replicas that write to this copy.
-    fn node_of_its_writers(&self, copy: &VolumeCopy) -> Option<NodeId> {
+    fn writers_node(&self, copy: &VolumeCopy) -> Option<NodeId> {
         // All replicas of a global service have the same index.
         if copy.owner().is_some_and(|owner| owner.index.number().is_none()) {
             return None;

@@ -31,21 +31,21 @@ impl<'a> PlanInputs<'a> {
     pub(super) fn plan(&self) -> Result<Plan, UserError> {
         let mut plan = Plan::default();
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
-        let mut wanted = self.wanted(&mut plan)?;
+        let mut selected_copies = self.selected_copies(&mut plan)?;
         // Sort by host, with same-name replacements first so that no other copy takes their node.
-        wanted.sort_by_cached_key(|copy| {
+        selected_copies.sort_by_cached_key(|copy| {
             (self.node_with_same_name(copy).is_none(), copies::host_of(self.view, copy.node))
         });
-        for copy in wanted {
+        for copy in selected_copies {
             by_deployment.entry(owning_deployment(self.view, copy)).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
-        for (name, wanted) in by_deployment {
+        for (name, selected_copies) in by_deployment {
             // A deployment is restored to one point in time. A single or lost volume uses the newest backup that
             // contains it.
             let complete = if is_deployment { Some(self.complete_backup(name, &mut plan)?) } else { None };
             let mut revisions = BTreeSet::new();
-            for copy in wanted {
+            for copy in selected_copies {
                 let found = match complete {
                     Some(backup) => copies::find_in(self.view, copy, name, backup),
                     None => self.newest_backup(copy),
@@ -63,15 +63,16 @@ impl<'a> PlanInputs<'a> {
                     None => plan.unmet.push(self.no_backup_of(copy)),
                 }
             }
-            let own = Vec::from_iter(plan.steps.iter().filter(|step| owning_deployment(self.view, &step.copy) == name));
-            self.check_shares(name, &own)?;
-            if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
+            let deployment_steps =
+                Vec::from_iter(plan.steps.iter().filter(|step| owning_deployment(self.view, &step.copy) == name));
+            self.check_network_shares(name, &deployment_steps)?;
+            if deployment_steps.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
                 plan.notes.push(format!(
                     "The volumes of {name} are from different times. To restore them all to the same point in time, \
                      run `jaco backup restore {name}`."
                 ));
             }
-            plan.notes.extend(revisions.first().and_then(|revision| self.other_revision(name, *revision)));
+            plan.notes.extend(revisions.first().and_then(|revision| self.revision_mismatch_note(name, *revision)));
         }
         if plan.steps.iter().any(|step| step.copy.node != step.node && self.is_member(step.copy.node)) {
             plan.notes.push(
@@ -84,7 +85,7 @@ impl<'a> PlanInputs<'a> {
     }
 
     /// Each node has its own record of a network share, and two nodes must not unpack into it concurrently.
-    fn check_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
+    fn check_network_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
         let Some(spec) = self.view.active_spec(name) else { return Ok(()) };
         for key in spec.volumes.keys().filter(|key| !spec.is_self_contained_volume(key)) {
             let volume = spec.engine_volume(key);
@@ -115,7 +116,7 @@ impl<'a> PlanInputs<'a> {
         records: &[&VolumeCopy],
     ) -> Ownership {
         if self.catalog.creator(snapshot, &saved.volume).is_some() {
-            return Ownership::Ours;
+            return Ownership::Owned;
         }
         claimant.ownership(&saved.volume, self.labels.creator(&saved.volume, &saved.host), records)
     }
@@ -133,18 +134,18 @@ impl<'a> PlanInputs<'a> {
         let name = format!("{}/{}", claimant.name, copy.source);
         let host = host.to_owned();
         let rejection = match ownership {
-            Ownership::Ours => return Ok(None),
+            Ownership::Owned => return Ok(None),
             Ownership::Foreign { creator } => {
                 let advice = match claimant.spec {
                     Some(_) => format!("rename the volume in {}", claimant.name),
                     None => format!("to restore it for {creator}, run `jaco backup restore {creator}/{}`", copy.source),
                 };
-                RestoreError::OwnedByOtherDeployment { name, host, maker: creator, advice }
+                RestoreError::OwnedByOtherDeployment { name, host, owner: creator, advice }
             }
-            Ownership::Unknown { rival } => {
+            Ownership::Unknown { other } => {
                 self.check_responded(&name, &host)?;
                 let deployment = claimant.name.clone();
-                RestoreError::UnknownCreator { deployment, rival, volume: copy.volume.clone(), host }
+                RestoreError::UnknownCreator { deployment, other, volume: copy.volume.clone(), host }
             }
         };
         Ok(Some(rejection.into()))
@@ -171,8 +172,8 @@ impl<'a> PlanInputs<'a> {
         copy: &VolumeCopy,
     ) -> Result<(), RestoreError> {
         let view = self.view;
-        let still_has_it = claimant.spec.is_none_or(|spec| spec_creates_volume(spec, &copy.volume));
-        if !is_named_in(copy, claimant.name) || !still_has_it {
+        let still_declares_volume = claimant.spec.is_none_or(|spec| spec_creates_volume(spec, &copy.volume));
+        if !is_named_in(copy, claimant.name) || !still_declares_volume {
             return Ok(());
         }
         let by_label = self.labels.creator(&copy.volume, &node_name(view, copy.node));
@@ -194,11 +195,11 @@ impl<'a> PlanInputs<'a> {
     /// Returns the error for a copy that is missing from its owner's complete backup because it was backed up under
     /// another deployment.
     fn saved_under_other(&self, copy: &'a VolumeCopy) -> Option<UserError> {
-        let holder = owning_deployment(self.view, copy);
+        let owner = owning_deployment(self.view, copy);
         let other = self.newest_backup(copy)?.deployment;
-        let complete = self.backups_of(holder).into_iter().find(|saved| saved.is_complete);
-        if other == holder
-            || complete.is_some_and(|complete| copies::find_in(self.view, copy, holder, complete).is_some())
+        let complete = self.backups_of(owner).into_iter().find(|saved| saved.is_complete);
+        if other == owner
+            || complete.is_some_and(|complete| copies::find_in(self.view, copy, owner, complete).is_some())
         {
             return None;
         }
@@ -227,17 +228,17 @@ impl<'a> PlanInputs<'a> {
     /// listings and messages show that name.
     fn has_name(&self, copy: &VolumeCopy, name: &str) -> bool {
         let has_label = self.labels.creator(&copy.volume, &node_name(self.view, copy.node)).is_some();
-        let is_recorded_so = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
-        copy.name() == name || (is_recorded_so && !has_label)
+        let matches_record = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
+        copy.name() == name || (matches_record && !has_label)
     }
 
-    fn wanted(&self, plan: &mut Plan) -> Result<Vec<&'a VolumeCopy>, UserError> {
+    fn selected_copies(&self, plan: &mut Plan) -> Result<Vec<&'a VolumeCopy>, UserError> {
         let view = self.view;
         let v1::RestoreBackupRequest { name, node, .. } = self.request;
         let is_on_node =
             |copy: &&VolumeCopy| node.is_empty() || copies::host_of(view, copy.node).eq_ignore_ascii_case(node);
         let all = self.with_data.iter().filter(is_on_node);
-        let named = if name.is_empty() {
+        let matching = if name.is_empty() {
             self.check_node_is_lost()?;
             // Unused volumes are only reported, and only if they are named and were lost with their node. One-off
             // containers may have left hundreds of anonymous ones.
@@ -253,14 +254,14 @@ impl<'a> PlanInputs<'a> {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
             self.deployment_copies(plan, &deployment, all)?
         };
-        if named.is_empty() && !name.is_empty() && plan.unmet.is_empty() {
+        if matching.is_empty() && !name.is_empty() && plan.unmet.is_empty() {
             return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
         }
-        let (wanted, unneeded): (Vec<_>, Vec<_>) =
-            named.into_iter().partition(|copy| !view.is_lost(copy.node) || copies::is_needed(view, copy));
+        let (selected_copies, unneeded): (Vec<_>, Vec<_>) =
+            matching.into_iter().partition(|copy| !view.is_lost(copy.node) || copies::is_needed(view, copy));
         for copy in unneeded {
             let skipped = RestoreError::NotAwaited { name: copy.name(), host: copies::host_of(view, copy.node) };
-            if wanted.is_empty() && !name.is_empty() {
+            if selected_copies.is_empty() && !name.is_empty() {
                 plan.unmet.push(skipped.into());
             } else {
                 plan.notes.push(skipped.to_string());
@@ -272,11 +273,11 @@ impl<'a> PlanInputs<'a> {
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
                 if path.writers.iter().any(|writer| view.current_writer(writer, path).is_some()) {
                     plan.unmet
-                        .push(RestoreError::External { name: path.name(), ways_out: path.recovery_options() }.into());
+                        .push(RestoreError::External { name: path.name(), advice: path.recovery_options() }.into());
                 }
             }
         }
-        Ok(wanted)
+        Ok(selected_copies)
     }
 
     /// Selects the copies to restore for a deployment, and records why its other copies are skipped.
@@ -288,18 +289,18 @@ impl<'a> PlanInputs<'a> {
     ) -> Result<Vec<&'a VolumeCopy>, RestoreError> {
         let claimant = Claimant::new(self.view, deployment);
         let is_deleted = claimant.spec.is_none();
-        let mut taken = Vec::new();
+        let mut selected = Vec::new();
         for copy in all {
             if owning_deployment(self.view, copy) != deployment {
                 self.skip_foreign_copy(plan, &claimant, copy)?;
             } else if is_deleted || copies::is_used(self.view, copy) {
                 match self.saved_under_other(copy) {
                     Some(error) => plan.unmet.push(error),
-                    None => taken.push(copy),
+                    None => selected.push(copy),
                 }
             }
         }
-        Ok(taken)
+        Ok(selected)
     }
 
     /// `--node` alone asserts that a server is dead. The cluster must agree, because otherwise the volumes still exist.
@@ -312,7 +313,7 @@ impl<'a> PlanInputs<'a> {
             return Ok(());
         }
         let host = Hostname::new(node)?;
-        let was_member = view.list::<jaco_types::Tombstone>().any(|gone| gone.hostname == host);
+        let was_member = view.list::<jaco_types::Tombstone>().any(|tombstone| tombstone.hostname == host);
         match find_node(view, &host) {
             Ok(member) if !view.is_lost(member.id) => Err(RestoreError::NodeIsUp { host }.into()),
             Err(unknown) if !was_member => Err(unknown),
@@ -349,20 +350,20 @@ impl<'a> PlanInputs<'a> {
         backups
             .into_iter()
             .find(|saved| saved.is_complete)
-            .ok_or_else(|| RestoreError::NoCompleteBackup { name: name.clone(), latest: self.latest() }.into())
+            .ok_or_else(|| RestoreError::NoCompleteBackup { name: name.clone(), latest: self.requested_time() }.into())
     }
 
     /// Returns the time that the operator requested.
-    fn latest(&self) -> Option<String> {
+    fn requested_time(&self) -> Option<String> {
         self.request.at_ms.map(time_text)
     }
 
     fn no_backup_of(&self, copy: &VolumeCopy) -> UserError {
         let advice = if self.is_missing(copy) { copy.recovery_options() } else { "see `jaco backup list`".to_owned() };
-        RestoreError::NoBackup { name: copy.name(), latest: self.latest(), advice }.into()
+        RestoreError::NoBackup { name: copy.name(), latest: self.requested_time(), advice }.into()
     }
 
-    fn other_revision(&self, name: &DeploymentName, revision: u64) -> Option<String> {
+    fn revision_mismatch_note(&self, name: &DeploymentName, revision: u64) -> Option<String> {
         let active = self.view.get::<Deployment>(name.as_str())?.active_revision;
         let hashes = |number| {
             let services = self.view.spec(name, number)?.services.iter();

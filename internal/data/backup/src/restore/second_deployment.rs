@@ -5,7 +5,7 @@
 //! no volume, host path, network, name, route or port.
 
 use jaco_controlplane::ApplyCommand;
-use jaco_scheduler::intent::{is_left_to, restore_targets, spec_creates_volume};
+use jaco_scheduler::intent::{is_sole_remaining_writer, restore_targets, spec_creates_volume};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, Node, NodeId,
@@ -39,10 +39,10 @@ impl<'a> Source<'a> {
         if request.name.is_empty() || request.name.contains('/') || !request.node.is_empty() {
             return Err(SecondDeploymentError::NoDeploymentNamed.into());
         }
-        let first = settings::known_deployment(view, settings::settings(view)?, &request.name)?;
-        let saved = inputs.complete_backup(&first, plan)?;
-        let stored = view.get(&DeploymentRevision::key_of(&first, saved.revision));
-        let revision = stored.map_or_else(|| active_revision(view, &first), Ok)?;
+        let original = settings::known_deployment(view, settings::settings(view)?, &request.name)?;
+        let saved = inputs.complete_backup(&original, plan)?;
+        let stored = view.get(&DeploymentRevision::key_of(&original, saved.revision));
+        let revision = stored.map_or_else(|| active_revision(view, &original), Ok)?;
         Ok(Source { revision, volumes: saved.volumes.clone(), node: None })
     }
 
@@ -80,7 +80,7 @@ impl SecondDeployment {
     pub(super) fn plan(
         inputs: &PlanInputs<'_>,
         backups: &Backups,
-        by: &Requester,
+        requester: &Requester,
     ) -> Result<SecondDeployment, UserError> {
         let view = inputs.view;
         let name = DeploymentName::new(&inputs.request.second)?;
@@ -92,7 +92,7 @@ impl SecondDeployment {
         };
         check_name_available(inputs, &name)?;
         let revision = backups.parts().deployments.decrypt_revision(view, source.revision)?;
-        let first = &revision.spec.name;
+        let original = &revision.spec.name;
         let mut spec = isolated_spec(&revision.spec, &name)?;
         if let Some(node) = source.node {
             allow_on(&mut spec, node);
@@ -109,18 +109,18 @@ impl SecondDeployment {
             plan.steps.push(Step { node: copy.node, copy, snapshot, saved, replaces_content: false });
         }
         if let Some(node) = source.node.filter(|_| plan.steps.is_empty()) {
-            return Err(SecondDeploymentError::NoCopy { name: first.clone(), host: node.hostname.clone() }.into());
+            return Err(SecondDeploymentError::NoCopy { name: original.clone(), host: node.hostname.clone() }.into());
         }
-        let lack = source.node.map_or("is not in that backup".to_owned(), |node| {
+        let absence_reason = source.node.map_or("is not in that backup".to_owned(), |node| {
             format!("has no diverged, outdated or unused copy on {}", node.hostname)
         });
         for key in spec.volumes.keys() {
             if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {
-                plan.notes.push(format!("{name}/{} {lack} and will start empty.", spec.volume_source(key)));
+                plan.notes.push(format!("{name}/{} {absence_reason} and will start empty.", spec.volume_source(key)));
             }
         }
         plan.notes.push(format!(
-            "{name} will run the services of revision {} of {first}, without routes, ports, jobs, external networks \
+            "{name} will run the services of revision {} of {original}, without routes, ports, jobs, external networks \
              or writable host paths. The services have the same secrets and can reach the internet.",
             revision.revision
         ));
@@ -130,7 +130,7 @@ impl SecondDeployment {
             spec,
             jaco_yaml,
             compose_yaml,
-            by: by.clone(),
+            requester: requester.clone(),
             request_id: None,
             nodes_without_data: Default::default(),
         };
@@ -146,7 +146,7 @@ impl SecondDeployment {
             if view.version::<Deployment>(name.as_str()).is_some() {
                 return Err(UserError::from(SecondDeploymentError::NameTakenMeanwhile(name.clone())));
             }
-            let mut transaction = Transaction::new(self.command.by.identity.as_str());
+            let mut transaction = Transaction::new(self.command.requester.identity.as_str());
             transaction.check_absent::<Deployment>(name.as_str());
             // Copies left by a failed attempt have no content.
             let is_planned = |old: &VolumeCopy| self.plan.steps.iter().any(|step| step.copy.key() == old.key());
@@ -173,29 +173,33 @@ impl SecondDeployment {
 /// determined.
 fn foreign_data_note(
     inputs: &PlanInputs<'_>,
-    first: &DeploymentSpec,
+    original: &DeploymentSpec,
     snapshot: &str,
     saved: &SavedVolume,
 ) -> Result<Option<String>, RestoreError> {
     let view = inputs.view;
     let SavedVolume { volume, host, .. } = saved;
-    if !spec_creates_volume(first, volume) {
+    if !spec_creates_volume(original, volume) {
         return Ok(None);
     }
     // The copy may have moved off that host since the backup.
-    let may_be_it = |copy: &&VolumeCopy| is_named_in(copy, &first.name) || copies::host_of(view, copy.node) == *host;
-    let records =
-        Vec::from_iter(view.copies_of(volume).filter(may_be_it).filter(|copy| !is_left_to(view, copy, &first.name)));
-    let claimant = Claimant { view, name: &first.name, spec: Some(first) };
+    let may_be_source =
+        |copy: &&VolumeCopy| is_named_in(copy, &original.name) || copies::host_of(view, copy.node) == *host;
+    let records = Vec::from_iter(
+        view.copies_of(volume)
+            .filter(may_be_source)
+            .filter(|copy| !is_sole_remaining_writer(view, copy, &original.name)),
+    );
+    let claimant = Claimant { view, name: &original.name, spec: Some(original) };
     match inputs.ownership_of_saved(&claimant, snapshot, saved, &records) {
-        Ownership::Ours => Ok(None),
+        Ownership::Owned => Ok(None),
         Ownership::Foreign { creator } => {
             Ok(Some(format!("Volume {volume} on {host} belongs to deployment {creator}, so its backup is skipped.")))
         }
-        Ownership::Unknown { rival } => {
-            inputs.check_responded(&format!("{}/{}", first.name, saved.source), host)?;
-            let deployment = first.name.clone();
-            Err(RestoreError::UnknownCreator { deployment, rival, volume: volume.clone(), host: host.clone() })
+        Ownership::Unknown { other } => {
+            inputs.check_responded(&format!("{}/{}", original.name, saved.source), host)?;
+            let deployment = original.name.clone();
+            Err(RestoreError::UnknownCreator { deployment, other, volume: volume.clone(), host: host.clone() })
         }
     }
 }
@@ -210,7 +214,9 @@ fn check_name_available(inputs: &PlanInputs<'_>, name: &DeploymentName) -> Resul
             || inputs.listed.unanswered.contains_key(&copies::host_of(view, copy.node))
     };
     match view.list::<VolumeCopy>().filter(|copy| copy.deployment == *name).find(may_have_content) {
-        Some(left) => Err(SecondDeploymentError::LeftoverData { name: name.clone(), volume: left.name() }.into()),
+        Some(leftover) => {
+            Err(SecondDeploymentError::LeftoverData { name: name.clone(), volume: leftover.name() }.into())
+        }
         None => Ok(()),
     }
 }
@@ -218,13 +224,13 @@ fn check_name_available(inputs: &PlanInputs<'_>, name: &DeploymentName) -> Resul
 /// Builds the spec of the second deployment.
 ///
 /// Errors: `conflict` for a service that cannot be isolated from the original.
-fn isolated_spec(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpec, UserError> {
+fn isolated_spec(original: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpec, UserError> {
     let mut spec = DeploymentSpec {
         name: name.clone(),
         routes: Vec::new(),
         paths_to_make: Default::default(),
         preview: None,
-        ..first.clone()
+        ..original.clone()
     };
     spec.services.retain(|_, service| service.job.is_none());
     spec.remove_sandbox_templates();
@@ -252,7 +258,7 @@ fn isolated_spec(first: &DeploymentSpec, name: &DeploymentName) -> Result<Deploy
         service.ports = Vec::new();
         service.keep_client_address = false;
         service.container.container_name = None;
-        service.depends_on.retain(|other, _| first.services.get(other).is_some_and(|other| other.job.is_none()));
+        service.depends_on.retain(|other, _| original.services.get(other).is_some_and(|other| other.job.is_none()));
         for attachment in service.container.networks.values_mut() {
             attachment.external = None;
             attachment.ipv4_address = None;
@@ -272,7 +278,7 @@ fn isolated_spec(first: &DeploymentSpec, name: &DeploymentName) -> Result<Deploy
 fn copy_for(
     view: &View,
     plan: &Plan,
-    (first, spec): (&DeploymentSpec, &DeploymentSpec),
+    (original, spec): (&DeploymentSpec, &DeploymentSpec),
     saved: &SavedVolume,
     node: impl FnOnce() -> Result<NodeId, UserError>,
 ) -> Result<Option<VolumeCopy>, UserError> {
@@ -294,8 +300,8 @@ fn copy_for(
         let is_first = plan.steps.iter().all(|step| step.copy.key() != copy.key());
         return Ok(is_first.then(|| VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
     }
-    let keys = first.volumes.keys().filter(|key| first.is_volume_of(key, &saved.volume));
-    let Some(key) = keys.min_by_key(|key| first.engine_volume(key) != saved.volume) else { return Ok(None) };
+    let keys = original.volumes.keys().filter(|key| original.is_volume_of(key, &saved.volume));
+    let Some(key) = keys.min_by_key(|key| original.engine_volume(key) != saved.volume) else { return Ok(None) };
     let mut copy = VolumeCopy::of_spec(spec, key, node()?);
     if Placeholder::is_in(&copy.volume)
         && let Some(writer) = writers.first()
@@ -307,8 +313,8 @@ fn copy_for(
     if is_planned && !writers.is_empty() {
         return Err(SecondDeploymentError::CopiesOnOneNode { volume: copy.name() }.into());
     }
-    let has_unfilled_name = Placeholder::is_in(&copy.volume);
-    if is_planned || has_unfilled_name {
+    let has_unexpanded_name = Placeholder::is_in(&copy.volume);
+    if is_planned || has_unexpanded_name {
         return Ok(None);
     }
     Ok(Some(VolumeCopy { is_written: true, generation: 1, writers: writers.into_iter().collect(), ..copy }))
@@ -319,20 +325,21 @@ fn copy_for(
 fn node_for(
     inputs: &PlanInputs<'_>,
     plan: &Plan,
-    first: &DeploymentSpec,
+    original: &DeploymentSpec,
     saved: &SavedVolume,
 ) -> Result<NodeId, UserError> {
-    let mut nodes = restore_targets(inputs.view, first, &saved.volume).nodes;
+    let mut nodes = restore_targets(inputs.view, original, &saved.volume).nodes;
     if let Some(chosen) = inputs.chosen_node()? {
         nodes.retain(|node| *node == chosen);
     }
-    let beside_others = plan.steps.iter().find(|step| step.saved.host == saved.host).map(|step| step.node);
-    let is_taken = |node: NodeId| plan.steps.iter().any(|step| step.node == node && step.saved.volume == saved.volume);
+    let colocated_node = plan.steps.iter().find(|step| step.saved.host == saved.host).map(|step| step.node);
+    let is_occupied =
+        |node: NodeId| plan.steps.iter().any(|step| step.node == node && step.saved.volume == saved.volume);
     let rank = |node: &NodeId| {
-        (is_taken(*node), Some(*node) != beside_others, copies::host_of(inputs.view, *node) != saved.host)
+        (is_occupied(*node), Some(*node) != colocated_node, copies::host_of(inputs.view, *node) != saved.host)
     };
     nodes
         .into_iter()
         .min_by_key(rank)
-        .ok_or_else(|| SecondDeploymentError::NoNode { volume: format!("{}/{}", first.name, saved.source) }.into())
+        .ok_or_else(|| SecondDeploymentError::NoNode { volume: format!("{}/{}", original.name, saved.source) }.into())
 }

@@ -46,11 +46,11 @@ fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option
         return Some((owner.service.clone(), owner.index.number()?));
     }
     spec.services.iter().filter(|(_, service)| service.job.is_none()).find_map(|(name, service)| {
-        let mounts_it = |number: &u32| {
+        let mounts_copy = |number: &u32| {
             let mut names = service.container.volumes().map(|key| spec.engine_volume(key));
             names.any(|pattern| view.expand_on_node(copy.node, &pattern, spec, (name, *number)) == copy.volume)
         };
-        Some((name.clone(), (0..service.replicas.max(1)).find(mounts_it)?))
+        Some((name.clone(), (0..service.replicas.max(1)).find(mounts_copy)?))
     })
 }
 

@@ -81,8 +81,7 @@ async fn what_fails_on_one_node_leaves_a_partial_backup_of_the_other() {
         (
             |rig| {
                 drop(
-                    rig.cluster
-                        .write(|all| _ = all.put(NodeMark { data_waits: true, ..NodeMark::unmarked(node("c")) })),
+                    rig.cluster.write(|all| _ = all.put(NodeMark { data_waits: true, ..NodeMark::initial(node("c")) })),
                 )
             },
             ErrorCode::DataMissing,

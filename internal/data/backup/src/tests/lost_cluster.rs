@@ -91,7 +91,7 @@ async fn host_data_is_not_assigned_arbitrarily_while_nodes_are_missing() {
     let (plan, result) = rig.restore(|_| {}).await;
     assert!(result.is_ok() && plan.notes.concat().matches("is waiting for another node").count() == 4, "{plan:?}");
     let view = rig.view();
-    let to_save = crate::copies::to_save(&view, crate::settings::settings(&view).unwrap());
+    let to_save = crate::copies::to_back_up(&view, crate::settings::settings(&view).unwrap());
     assert!(to_save.values().flatten().all(|copy| !copy.awaits_restore()), "they would fail the backups of a");
 
     rig.set_state("b", NodeState::Ready);

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::disk::MemoryDisk;
 use crate::restic::failure;
-use crate::{Access, Command, Restic, ResticOutput, SnapshotMetadata, Traffic, time_text};
+use crate::{Access, Command, IoCounters, Restic, ResticOutput, SnapshotMetadata, time_text};
 
 /// The duration of each command.
 pub(super) const COMMAND_DELAY: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl Restic for MemoryRestic {
         &'a self,
         access: &'a Access,
         command: &'a Command,
-        _: &'a (dyn Fn(Traffic) + Sync),
+        _: &'a (dyn Fn(IoCounters) + Sync),
     ) -> Call<'a, ResticOutput> {
         Box::pin(async move {
             tokio::time::sleep(COMMAND_DELAY).await;

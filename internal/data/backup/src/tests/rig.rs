@@ -157,7 +157,7 @@ impl Rig {
             let parts = Parts {
                 node: node(host),
                 store: cluster.store.clone(),
-                sealing: Encryption::new(node("a"), secret.clone()),
+                encryption: Encryption::new(node("a"), secret.clone()),
                 deployments: Deployments::new(cluster.store.clone(), cluster.clock.clone()),
                 volumes: Volumes::new(node(host), cluster.store.clone(), Arc::new(disk.clone()), link.clone()),
                 restic: Arc::new(MemoryRestic {

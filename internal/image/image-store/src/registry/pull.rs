@@ -22,12 +22,13 @@ pub(super) async fn manifest(shared: &Shared, reference: &str) -> HandlerResult 
     };
     // Before a push, Docker checks whether the manifest exists. A stored manifest may have lost a layer, so only
     // manifests from this push count.
-    let is_offered = shared.offered.as_ref().is_some_and(|image| image.digest == digest);
-    if !is_offered && !shared.state().sizes.contains_key(&digest) {
+    let is_pull_image = shared.pull_image.as_ref().is_some_and(|image| image.digest == digest);
+    if !is_pull_image && !shared.state().sizes.contains_key(&digest) {
         return Err(unknown());
     }
-    let repository = shared.offered.as_ref().and_then(|image| image.repository.as_ref());
-    let (manifest, bytes) = shared.images.manifest(digest, repository).await.map_err(|error| shared.failed(error))?;
+    let repository = shared.pull_image.as_ref().and_then(|image| image.repository.as_ref());
+    let (manifest, bytes) =
+        shared.images.manifest(digest, repository).await.map_err(|error| shared.record_failure(error))?;
     shared.state().sizes.extend(manifest.blobs().chain(manifest.children()).map(|blob| (blob.digest, blob.size)));
     if let layers @ [_, ..] = &manifest.large_layers()[..] {
         shared.state().large_layers = layers.to_vec();
@@ -42,7 +43,7 @@ pub(super) async fn manifest(shared: &Shared, reference: &str) -> HandlerResult 
 /// A pull can access only its own image's blobs. A push may query any blob, so that it sends only those that this node
 /// lacks.
 fn size_of(shared: &Shared, digest: Digest) -> Result<u64, ErrorResponse> {
-    let size = match shared.offered {
+    let size = match shared.pull_image {
         Some(_) => shared.state().sizes.get(&digest).copied(),
         None => shared.images.disk.use_blob(digest, shared.images.now()).map(|(_, size)| size),
     };
@@ -64,18 +65,18 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
         .header(DIGEST_HEADER, digest.to_string());
     let mut range = 0..size;
     if let Some(requested) = headers.get(header::RANGE) {
-        let outside = || {
+        let out_of_range = || {
             ErrorResponse::new(
                 StatusCode::RANGE_NOT_SATISFIABLE,
                 "SIZE_INVALID",
                 "the requested range is outside the blob",
             )
         };
-        range = requested.to_str().ok().and_then(|requested| parse_range(requested, size)).ok_or_else(outside)?;
+        range = requested.to_str().ok().and_then(|requested| parse_range(requested, size)).ok_or_else(out_of_range)?;
         let sent = format!("bytes {}-{}/{size}", range.start, range.end - 1);
         response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);
     }
-    let repository = shared.offered.as_ref().and_then(|image| image.repository.clone());
+    let repository = shared.pull_image.as_ref().and_then(|image| image.repository.clone());
     let images = Arc::clone(&shared.images);
     let earlier = earlier(&shared.state().large_layers, digest).to_vec();
     let is_first = earlier.is_empty();
@@ -85,17 +86,17 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
     };
     // Docker waits only briefly for the response headers.
     let chunks = if is_first {
-        read.await.map_err(|error| shared.failed(error))?
+        read.await.map_err(|error| shared.record_failure(error))?
     } else {
         stream::once(read).try_flatten().boxed()
     };
     let length = range.end - range.start;
     let shared = Arc::clone(shared);
-    let mut left = length;
+    let mut remaining = length;
     let frames =
-        chunks.inspect_err(move |error| drop(shared.failed(error.clone()))).try_filter_map(move |mut chunk| {
-            chunk.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-            left -= chunk.len() as u64;
+        chunks.inspect_err(move |error| drop(shared.record_failure(error.clone()))).try_filter_map(move |mut chunk| {
+            chunk.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
+            remaining -= chunk.len() as u64;
             future::ok((!chunk.is_empty()).then(|| Frame::data(chunk)))
         });
     Ok(response.header(header::CONTENT_LENGTH, length).body(StreamBody::new(frames).boxed_unsync())?)

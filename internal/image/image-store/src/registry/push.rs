@@ -27,8 +27,8 @@ fn digest_in(uri: &Uri, name: &str) -> Option<Result<Digest, ErrorResponse>> {
 }
 
 /// Returns the path up to and including the repository name.
-fn repository_path(uri: &Uri, before: &str) -> String {
-    uri.path().rsplit_once(before).unwrap_or_default().0.to_owned()
+fn repository_path(uri: &Uri, marker: &str) -> String {
+    uri.path().rsplit_once(marker).unwrap_or_default().0.to_owned()
 }
 
 fn created(location: &str, digest: Digest) -> HandlerResult {
@@ -38,12 +38,13 @@ fn created(location: &str, digest: Digest) -> HandlerResult {
 
 pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<Incoming>) -> HandlerResult {
     let location = repository_path(request.uri(), "/manifests/") + "/manifests";
-    let bytes = collect(body_chunks(request), MAX_MANIFEST_BYTES).await.map_err(|error| shared.failed(error))?;
+    let bytes =
+        collect(body_chunks(request), MAX_MANIFEST_BYTES).await.map_err(|error| shared.record_failure(error))?;
     let is_tag = !reference.contains(':');
     if !is_tag && parse_digest(reference)? != Digest::of(&bytes) {
-        return Err(shared.failed(ImageError::Mismatch(format!("{reference:.19}"))));
+        return Err(shared.record_failure(ImageError::Mismatch(format!("{reference:.19}"))));
     }
-    let manifest = Manifest::parse(&bytes).map_err(|error| shared.failed(error))?;
+    let manifest = Manifest::parse(&bytes).map_err(|error| shared.record_failure(error))?;
     let disk = &shared.images.disk;
     if let Some(blob) =
         manifest.blobs().chain(manifest.children()).find(|blob| disk.size(blob.digest) != Some(blob.size))
@@ -52,7 +53,7 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
         return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
     }
     let size = bytes.len() as u64;
-    let digest = shared.images.store_manifest(bytes).await.map_err(|error| shared.failed(error))?;
+    let digest = shared.images.store_manifest(bytes).await.map_err(|error| shared.record_failure(error))?;
     shared.state().sizes.insert(digest, size);
     if is_tag {
         shared.state().tags.insert(reference.to_owned(), digest);
@@ -64,11 +65,11 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
 /// upload.
 pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> HandlerResult {
     let images = &shared.images;
-    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
+    let blobs_path = repository_path(request.uri(), "/blobs/") + "/blobs";
     if let Some(Ok(digest)) = digest_in(request.uri(), "mount")
         && images.disk.use_blob(digest, images.now()).is_some()
     {
-        return created(&blobs, digest);
+        return created(&blobs_path, digest);
     }
     if shared.state().uploads.len() >= MAX_UPLOADS {
         return Err(ErrorResponse::new(
@@ -77,30 +78,30 @@ pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Handle
             "too many uploads in progress",
         ));
     }
-    let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| shared.failed(error))?;
+    let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| shared.record_failure(error))?;
     if let Some(digest) = digest_in(request.uri(), "digest") {
         return finish(shared, writer, digest?, request).await;
     }
-    let id = random_token().map_err(|error| shared.failed(error))?;
-    keep_open(shared, &blobs, (&id, writer), StatusCode::ACCEPTED)
+    let id = random_token().map_err(|error| shared.record_failure(error))?;
+    keep_open(shared, &blobs_path, (&id, writer), StatusCode::ACCEPTED)
 }
 
 /// Handles a subsequent request of an upload. A request that fails midway aborts the upload.
 pub(super) async fn continue_upload(shared: &Shared, id: &str, request: Request<Incoming>) -> HandlerResult {
-    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
+    let blobs_path = repository_path(request.uri(), "/blobs/") + "/blobs";
     let unknown = || ErrorResponse::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload in progress");
     let writer = shared.state().uploads.remove(id).ok_or_else(unknown)?;
     let start = |range: &http::HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse::<u64>().ok();
     if request.headers().get(header::CONTENT_RANGE).is_some_and(|range| start(range) != Some(writer.written())) {
-        return keep_open(shared, &blobs, (id, writer), StatusCode::RANGE_NOT_SATISFIABLE);
+        return keep_open(shared, &blobs_path, (id, writer), StatusCode::RANGE_NOT_SATISFIABLE);
     }
     match (request.method().clone(), digest_in(request.uri(), "digest")) {
         (Method::PUT, Some(digest)) => finish(shared, writer, digest?, request).await,
         (Method::PATCH, _) => {
             let writer = append(shared, writer, request).await?;
-            keep_open(shared, &blobs, (id, writer), StatusCode::ACCEPTED)
+            keep_open(shared, &blobs_path, (id, writer), StatusCode::ACCEPTED)
         }
-        (Method::GET, _) => keep_open(shared, &blobs, (id, writer), StatusCode::NO_CONTENT),
+        (Method::GET, _) => keep_open(shared, &blobs_path, (id, writer), StatusCode::NO_CONTENT),
         (Method::DELETE, _) => empty(Response::builder().status(StatusCode::NO_CONTENT)),
         _ => Err(ErrorResponse::new(
             StatusCode::BAD_REQUEST,
@@ -110,10 +111,10 @@ pub(super) async fn continue_upload(shared: &Shared, id: &str, request: Request<
     }
 }
 
-fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> HandlerResult {
+fn keep_open(shared: &Shared, blobs_path: &str, (id, writer): (&str, Writer), status: StatusCode) -> HandlerResult {
     let response = Response::builder()
         .status(status)
-        .header(header::LOCATION, format!("{blobs}/uploads/{id}"))
+        .header(header::LOCATION, format!("{blobs_path}/uploads/{id}"))
         .header(header::RANGE, format!("0-{}", writer.written().saturating_sub(1)));
     shared.state().uploads.insert(id.to_owned(), writer);
     empty(response)
@@ -121,13 +122,13 @@ fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status:
 
 /// Only disk space limits the size of a layer.
 async fn append(shared: &Shared, writer: Writer, request: Request<Incoming>) -> Result<Writer, ErrorResponse> {
-    write_all(writer, body_chunks(request), u64::MAX, |_| ()).await.map_err(|error| shared.failed(error))
+    write_all(writer, body_chunks(request), u64::MAX, |_| ()).await.map_err(|error| shared.record_failure(error))
 }
 
 async fn finish(shared: &Shared, writer: Writer, digest: Digest, request: Request<Incoming>) -> HandlerResult {
-    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
+    let blobs_path = repository_path(request.uri(), "/blobs/") + "/blobs";
     let writer = append(shared, writer, request).await?;
     let now = shared.images.now();
-    blocking(move || writer.finish(digest, now)).await.map_err(|error| shared.failed(error))?;
-    created(&blobs, digest)
+    blocking(move || writer.finish(digest, now)).await.map_err(|error| shared.record_failure(error))?;
+    created(&blobs_path, digest)
 }

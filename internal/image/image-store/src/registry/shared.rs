@@ -27,7 +27,7 @@ pub(super) struct Shared {
     pub(super) images: Arc<Images>,
     pub(super) login: Login,
     /// The image being pulled. A registry without one accepts a push.
-    pub(super) offered: Option<Image>,
+    pub(super) pull_image: Option<Image>,
     state: Mutex<State>,
 }
 
@@ -45,8 +45,8 @@ pub(super) struct State {
 }
 
 impl Shared {
-    pub(super) fn new(images: Arc<Images>, login: Login, offered: Option<Image>) -> Self {
-        Shared { images, login, offered, state: Mutex::default() }
+    pub(super) fn new(images: Arc<Images>, login: Login, pull_image: Option<Image>) -> Self {
+        Shared { images, login, pull_image, state: Mutex::default() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -69,7 +69,7 @@ impl Shared {
     }
 
     /// Records the first failure and returns its error response. Never a 5xx, which Docker would retry for minutes.
-    pub(super) fn failed(&self, error: ImageError) -> ErrorResponse {
+    pub(super) fn record_failure(&self, error: ImageError) -> ErrorResponse {
         let (status, code) = match error {
             ImageError::Missing | ImageError::Upstream(_) => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
             ImageError::Mismatch(_) => (StatusCode::BAD_REQUEST, "DIGEST_INVALID"),

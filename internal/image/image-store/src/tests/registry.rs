@@ -65,7 +65,7 @@ pub(super) async fn push(node: &Arc<Images>, sample: &Sample) -> Image {
     push_to(&registry, sample).await;
     let image = registry.into_image().await.unwrap();
     assert_eq!(image.digest, sample.digest().to_string());
-    assert_eq!(Vec::from_iter(image.architectures), [own_architecture()]);
+    assert_eq!(Vec::from_iter(image.architectures), [local_architecture()]);
     Image { digest: sample.digest(), repository: None }
 }
 

@@ -259,7 +259,7 @@ fn with_attestation(upstream: &MockUpstream, sample: &Sample) -> (Image, [Bytes;
     let [config, statement] = ["{}", "provenance"].map(Bytes::from);
     let manifest = Bytes::from(json!({"config": descriptor(&config), "layers": [descriptor(&statement)]}).to_string());
     let [mut image, mut attestation] = [&sample.manifest, &manifest].map(|child| descriptor(child));
-    image["platform"] = json!({"os": "linux", "architecture": own_architecture()});
+    image["platform"] = json!({"os": "linux", "architecture": local_architecture()});
     attestation["platform"] = json!({"os": "unknown", "architecture": "unknown"});
     attestation["annotations"] = json!({
         "vnd.docker.reference.type": "attestation-manifest",
@@ -316,7 +316,7 @@ async fn the_architecture_of_a_single_manifest_comes_from_its_configuration() {
     let (node, index) = (&fixture.nodes[0], upstream.add(&sample));
     assert_eq!(node.architecture(&index).await.unwrap(), None);
     let (manifest, _) = node.manifest(index.digest, index.repository.as_ref()).await.unwrap();
-    let own = [jaco_types::own_architecture().to_owned()].into();
+    let own = [jaco_types::local_architecture().to_owned()].into();
     let single = Image { digest: manifest.children_for(&own)[0].digest, ..index };
     assert_eq!(node.architecture(&single).await.unwrap(), own.first().cloned());
 }

@@ -17,7 +17,7 @@ fn packed(layer: &str) -> Bytes {
 
 fn configuration(layers: &[&str]) -> Bytes {
     let diff_ids = Vec::from_iter(layers.iter().map(|layer| Digest::of(layer.as_bytes()).to_string()));
-    json!({"architecture": own_architecture(), "os": "linux", "rootfs": {"diff_ids": diff_ids}}).to_string().into()
+    json!({"architecture": local_architecture(), "os": "linux", "rootfs": {"diff_ids": diff_ids}}).to_string().into()
 }
 
 async fn send(upload: &mut Upload, layer: &str, bytes: Bytes) -> Result<(), ImageError> {

@@ -52,7 +52,7 @@ impl MockUpstream {
             child["platform"] = json!({"os": "linux", "architecture": architecture});
             child
         };
-        let index = json!({"manifests": [child(b"other", "mips"), child(&sample.manifest, own_architecture())]});
+        let index = json!({"manifests": [child(b"other", "mips"), child(&sample.manifest, local_architecture())]});
         let index = Bytes::from(index.to_string());
         let all = sample.blobs.iter().chain([&sample.manifest, &index]);
         self.content.lock().unwrap().blobs.extend(all.map(|blob| (Digest::of(blob), blob.clone())));

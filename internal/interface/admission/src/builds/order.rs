@@ -43,7 +43,7 @@ pub(super) fn take_in_order(
     request: &v1::ApplyRequest,
     has_named_contexts: bool,
 ) -> Result<Vec<ServiceBuild>, UserError> {
-    let mut waiting = Vec::new();
+    let mut pending = Vec::new();
     for (name, service) in &mut spec.services {
         let Some(build) = service.build.take() else { continue };
         let mut bases = BTreeMap::new();
@@ -61,20 +61,20 @@ pub(super) fn take_in_order(
                 }
             }
         }
-        waiting.push(ServiceBuild { service: name.clone(), build: *build, bases });
+        pending.push(ServiceBuild { service: name.clone(), build: *build, bases });
     }
     let mut ordered = Vec::new();
-    while !waiting.is_empty() {
-        let waits = |base: &String| waiting.iter().any(|other| other.service.as_str() == base);
-        let Some(next) = waiting.iter().position(|build| !build.bases.values().any(waits)) else {
-            let services = Vec::from_iter(waiting.iter().map(|build| build.service.as_str())).join(", ");
+    while !pending.is_empty() {
+        let is_pending = |base: &String| pending.iter().any(|other| other.service.as_str() == base);
+        let Some(next) = pending.iter().position(|build| !build.bases.values().any(is_pending)) else {
+            let services = Vec::from_iter(pending.iter().map(|build| build.service.as_str())).join(", ");
             let text = format!(
                 "the builds of {services} have a circular dependency on each other's images; remove one of the \
                  references"
             );
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("services", services));
         };
-        ordered.push(waiting.remove(next));
+        ordered.push(pending.remove(next));
     }
     Ok(ordered)
 }

@@ -7,14 +7,14 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::matching::{has_data, has_duplicate_on_other_node, is_by_name, is_with_project};
-use super::{fixed_names, projects};
+use super::matching::{has_data, has_duplicate_on_other_node, is_colocated_with_project, is_matched_by_name};
+use super::{candidate_projects, fixed_names};
 
 const WITHOUT_NAME_HINT: &str = "If you remove its `name:`, it becomes a separate volume, which starts empty unless \
                             Compose created one with the same key for this project";
 
 /// Returns the cluster's existing data for a volume, which its service would start on regardless of what is copied.
-fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
+fn existing_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
     let is_selected = |copy: &&VolumeCopy| {
         if found.key.is_empty() {
@@ -30,7 +30,7 @@ fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, na
 fn remove_commands(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
     let mut commands = BTreeSet::new();
     for (volume, destination) in volumes.iter().filter_map(|volume| Some((volume, volume.copy.as_ref()?))) {
-        let copies = own_data(view, spec, volume, &destination.engine_name)
+        let copies = existing_data(view, spec, volume, &destination.engine_name)
             .into_iter()
             .chain(view.copies_of(&destination.engine_name));
         commands.extend(
@@ -52,9 +52,11 @@ pub(super) fn describe_by_project(volumes: &[ComposeVolume]) -> String {
     for volume in volumes {
         by_project.entry(&volume.project).or_default().push(volume.clone());
     }
-    let named = by_project.iter().map(|(project, own)| format!("{} in project {project}", describe(own)));
+    let descriptions = by_project
+        .iter()
+        .map(|(project, project_volumes)| format!("{} in project {project}", describe(project_volumes)));
     let rest = (by_project.len() > MAX_PROJECTS).then(|| "and volumes in other projects".to_owned());
-    Vec::from_iter(named.take(MAX_PROJECTS).chain(rest)).join(", ")
+    Vec::from_iter(descriptions.take(MAX_PROJECTS).chain(rest)).join(", ")
 }
 
 /// Returns the other deployments, including deleted ones, that have written to a volume's destination.
@@ -112,12 +114,12 @@ pub(super) fn project_name_hint(request: &v1::ApplyRequest) -> &'static str {
 }
 
 /// Describes project volumes that match nothing in the spec, for example after a rename.
-pub(super) fn unmatched_message(left: &[ComposeVolume]) -> String {
+pub(super) fn unmatched_message(unmatched: &[ComposeVolume]) -> String {
     format!(
         "this project has Docker Compose data that no service would mount: {}. To migrate it, apply with \
          `--copy-compose-data` and the service and volume names that Compose used. To keep a renamed volume key, \
          set its `name:` to the old volume's name",
-        describe(left)
+        describe(unmatched)
     )
 }
 
@@ -146,38 +148,39 @@ pub(super) fn find_conflict(
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
     };
     let existing_data_message = |selected: Vec<ComposeVolume>| existing_data_message(view, spec, &selected);
-    let is_own =
-        |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
-    let projects = projects(spec, request);
+    let has_existing_data = |volume: &ComposeVolume, copy: &v1::VolumeOnNode| {
+        !existing_data(view, spec, volume, &copy.engine_name).is_empty()
+    };
+    let projects = candidate_projects(spec, request);
     // Otherwise a typo in a name would start the services on an earlier copy.
-    let names_its_source = request.is_compose_project_chosen || !request.compose_node.is_empty();
+    let has_explicit_source = request.is_compose_project_chosen || !request.compose_node.is_empty();
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => {
-            select(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(existing_data_message)
+            select(&|volume, copy| is_copied(copy) || has_existing_data(volume, copy)).map(existing_data_message)
         }
         ComposeData::Unspecified => {
             // Matching names do not prove that the two projects used the same volume.
             if let Some(selected) =
-                select(&|volume, _| is_by_name(volume) && !other_writers(view, spec, volume).is_empty())
+                select(&|volume, _| is_matched_by_name(volume) && !other_writers(view, spec, volume).is_empty())
             {
                 return Some(existing_data_message(selected));
             }
-            let names = describe(&select(&|volume, copy| !is_own(volume, copy))?);
+            let names = describe(&select(&|volume, copy| !has_existing_data(volume, copy))?);
             Some(format!(
                 "these services have existing Docker Compose data: {names}. To migrate it, stop the Compose \
                  containers and apply with `--copy-compose-data`. To start with empty volumes, apply with \
                  `--empty-compose-data`. Neither option modifies the Compose volumes"
             ))
         }
-        ComposeData::Copy if volumes.is_empty() && (names_its_source || !has_data(view, spec)) => Some(format!(
+        ComposeData::Copy if volumes.is_empty() && (has_explicit_source || !has_data(view, spec)) => Some(format!(
             "no node{} has volumes of the Compose project {}; if the project had a different name in Compose, {}",
             if request.compose_node.is_empty() { String::new() } else { format!(" named {}", request.compose_node) },
             projects.join(" or "),
             project_name_hint(request)
         )),
         ComposeData::Copy => {
-            if let Some(foreign) = select(&|volume, _| !is_with_project(&projects, volumes, volume)) {
+            if let Some(foreign) = select(&|volume, _| !is_colocated_with_project(&projects, volumes, volume)) {
                 return Some(unknown_owner_message(&foreign, request));
             }
             if let Some(names) =
@@ -197,7 +200,7 @@ pub(super) fn find_conflict(
                 ));
             }
             // An earlier attempt may have copied from another node.
-            let is_elsewhere = |destination: &v1::VolumeOnNode| {
+            let has_copy_on_other_node = |destination: &v1::VolumeOnNode| {
                 let is_replaced = |copy: &VolumeCopy| {
                     let mut destinations = volumes.iter().filter_map(|volume| volume.copy.as_ref());
                     destinations.any(|destination| {
@@ -207,9 +210,9 @@ pub(super) fn find_conflict(
                 view.copies_of(&destination.engine_name)
                     .any(|copy| copy.is_written && !copy.is_superseded() && !is_replaced(copy))
             };
-            if let Some(selected) =
-                select(&|volume, destination| is_own(volume, destination) || is_elsewhere(destination))
-            {
+            if let Some(selected) = select(&|volume, destination| {
+                has_existing_data(volume, destination) || has_copy_on_other_node(destination)
+            }) {
                 return Some(existing_data_message(selected));
             }
             let names = describe(&select(&|_, copy| !request.dry_run && !is_copied(copy))?);

@@ -19,7 +19,7 @@ fn record(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Option<
         VolumeCopy::unnamed(name, node, spec.name.clone(), owner).attached()
     } else {
         let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name)?;
-        VolumeCopy { generation: VolumeCopy::FROM_COMPOSE, ..VolumeCopy::of_spec(spec, key, node) }
+        VolumeCopy { generation: VolumeCopy::COMPOSE_IMPORT_GENERATION, ..VolumeCopy::of_spec(spec, key, node) }
     };
     Some(VolumeCopy { is_written: true, ..record })
 }

@@ -3,10 +3,10 @@
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;
-use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentLimit, DeploymentSpec, Placeholder, VolumeSpec};
+use jaco_types::{COMPOSE_CONFLICT_PREFIX, Deployment, DeploymentLimit, DeploymentSpec, Placeholder, VolumeSpec};
 
 pub(super) fn prefixed_name(name: &str) -> String {
-    format!("{BESIDE_COMPOSE_PREFIX}{name}")
+    format!("{COMPOSE_CONFLICT_PREFIX}{name}")
 }
 
 fn is_cluster_managed(volume: &VolumeSpec) -> bool {
@@ -17,7 +17,7 @@ fn is_cluster_managed(volume: &VolumeSpec) -> bool {
 pub(super) fn given_names(spec: &DeploymentSpec) -> Vec<String> {
     let managed = spec.volumes.values().filter(|volume| is_cluster_managed(volume));
     let names = managed.filter_map(|volume| volume.literal_name.as_deref()).filter(|name| !Placeholder::is_in(name));
-    names.map(|name| name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(name).to_owned()).collect()
+    names.map(|name| name.strip_prefix(COMPOSE_CONFLICT_PREFIX).unwrap_or(name).to_owned()).collect()
 }
 
 /// Renames the spec's volumes that would otherwise mount this Compose volume.
@@ -48,12 +48,12 @@ pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool 
 /// in use.
 ///
 /// Warns when a deployment first uses another deployment's renamed volume, which may have started empty.
-pub(crate) fn apply_volume_renames(view: &View, spec: &mut DeploymentSpec, limit: &DeploymentLimit) -> Vec<Remark> {
+pub(crate) fn apply_volume_renames(view: &View, spec: &mut DeploymentSpec, scope: &DeploymentLimit) -> Vec<Remark> {
     let active = view.active_spec(&spec.name);
     let mut remarks = Vec::new();
     let is_active = |name: &str| active.is_some_and(|active| has_volume(active, name));
-    let plain = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
-    for name in plain.filter_map(|volume| volume.literal_name.as_mut()) {
+    let without_options = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
+    for name in without_options.filter_map(|volume| volume.literal_name.as_mut()) {
         let other = prefixed_name(name);
         let was_renamed =
             view.copies_of(&other).next().is_some() || active_specs(view).any(|spec| has_volume(spec, &other));
@@ -61,7 +61,7 @@ pub(crate) fn apply_volume_renames(view: &View, spec: &mut DeploymentSpec, limit
             continue;
         }
         if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
-            let creator = view.copies_of(&other).map(|copy| &copy.deployment).find(|creator| limit.allows(creator));
+            let creator = view.copies_of(&other).map(|copy| &copy.deployment).find(|creator| scope.allows(creator));
             let creator = creator.map_or_else(|| "that created it".to_owned(), ToString::to_string);
             remarks.push(super::warning(format!(
                 "the services mount the cluster's volume {name}, not the Docker Compose volume {name}. It contains \

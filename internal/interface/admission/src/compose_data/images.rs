@@ -9,15 +9,15 @@ use jaco_proto::v1::{self, ComposeVolume};
 use jaco_types::{DeploymentSpec, ErrorCode, ImageInfo, UserError};
 
 /// For each tag, the digest that each host reports.
-pub(super) type Reported = BTreeMap<String, BTreeMap<String, String>>;
+pub(super) type ReportedDigests = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The images that Compose runs for each tag. A tag with no digest or several digests is listed only if a stateful
 /// service uses it.
 #[derive(Debug, Default)]
-pub struct RunningImages(BTreeMap<String, Running>);
+pub struct RunningImages(BTreeMap<String, RunningImage>);
 
 #[derive(Debug)]
-struct Running {
+struct RunningImage {
     /// Maps each digest to one of the hosts that run it.
     hosts: BTreeMap<String, String>,
     has_data: bool,
@@ -26,19 +26,22 @@ struct Running {
 impl RunningImages {
     /// If there are `volumes` to copy, only their hosts are considered: the hosts with volumes of the tag's services,
     /// or else of the project.
-    pub(super) fn new(spec: &DeploymentSpec, reported: Reported, volumes: &[ComposeVolume]) -> Self {
+    pub(super) fn new(spec: &DeploymentSpec, reported: ReportedDigests, volumes: &[ComposeVolume]) -> Self {
         let mut images = BTreeMap::new();
         for (tag, mut by_host) in reported {
             let services = || spec.services.iter().filter(|(_, service)| service.container.image == tag);
-            let is_own = |volume: &&ComposeVolume| services().any(|(name, _)| volume.service == name.as_str());
-            let own = Vec::from_iter(volumes.iter().filter(is_own));
-            let has_data = !own.is_empty() || services().any(|(_, service)| service.keeps_data());
-            let deciding = if own.is_empty() { Vec::from_iter(volumes) } else { own };
-            by_host.retain(|host, _| deciding.is_empty() || deciding.iter().any(|volume| volume.host() == host));
+            let is_service_volume =
+                |volume: &&ComposeVolume| services().any(|(name, _)| volume.service == name.as_str());
+            let service_volumes = Vec::from_iter(volumes.iter().filter(is_service_volume));
+            let has_data = !service_volumes.is_empty() || services().any(|(_, service)| service.keeps_data());
+            let relevant_volumes = if service_volumes.is_empty() { Vec::from_iter(volumes) } else { service_volumes };
+            by_host.retain(|host, _| {
+                relevant_volumes.is_empty() || relevant_volumes.iter().any(|volume| volume.host() == host)
+            });
             let hosts = BTreeMap::from_iter(by_host.into_iter().map(|(host, digest)| (digest, host)));
             let is_migrating = !volumes.is_empty() || !hosts.is_empty();
             if hosts.len() == 1 || (is_migrating && has_data) {
-                images.insert(tag, Running { hosts, has_data });
+                images.insert(tag, RunningImage { hosts, has_data });
             }
         }
         RunningImages(images)
@@ -54,8 +57,8 @@ impl RunningImages {
             remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, text)));
         };
         for (tag, lookup) in lookups {
-            let Some(Running { hosts, has_data }) = self.0.get(tag) else { continue };
-            let keeps = format!("{tag} stays on the image that it ran under Docker Compose");
+            let Some(RunningImage { hosts, has_data }) = self.0.get(tag) else { continue };
+            let kept_message = format!("{tag} stays on the image that it ran under Docker Compose");
             match (Vec::from_iter(hosts.keys()).as_slice(), &mut *lookup) {
                 ([digest], Ok(found)) if found.digest == **digest => {}
                 // The architectures of the newer image are the best estimate.
@@ -63,13 +66,16 @@ impl RunningImages {
                     found.digest.clone_from(digest);
                     remark(
                         Severity::Note,
-                        format!("{keeps}; run `jaco apply --pull` to use the current registry image"),
+                        format!("{kept_message}; run `jaco apply --pull` to use the current registry image"),
                     );
                 }
                 // A failed lookup is expected for a stateless service, because each node may have built its own image.
                 ([_], Err(_)) if !has_data => {}
-                ([digest], Err(why)) => {
-                    remark(Severity::Warning, format!("{keeps}, but other nodes may be unable to pull it: {why}"));
+                ([digest], Err(reason)) => {
+                    remark(
+                        Severity::Warning,
+                        format!("{kept_message}, but other nodes may be unable to pull it: {reason}"),
+                    );
                     *lookup = Ok(ImageInfo { digest: (*digest).clone(), architectures: BTreeSet::new() });
                 }
                 ([], _) => remark(
@@ -80,10 +86,10 @@ impl RunningImages {
                     ),
                 ),
                 (_, _) => {
-                    let several = Vec::from_iter(hosts.iter().map(|(digest, host)| format!("{digest} on {host}")));
-                    let several = several.join(" and ");
+                    let alternatives = Vec::from_iter(hosts.iter().map(|(digest, host)| format!("{digest} on {host}")));
+                    let alternatives = alternatives.join(" and ");
                     let text = format!(
-                        "Docker Compose runs different images for {tag} on different nodes: {several}. Specify the \
+                        "Docker Compose runs different images for {tag} on different nodes: {alternatives}. Specify the \
                          one that matches the data as `image: {tag}@DIGEST`, or apply with `--pull` to use the \
                          current registry image"
                     );

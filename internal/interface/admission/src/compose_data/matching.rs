@@ -22,18 +22,21 @@ pub(super) fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Optio
         return (!jaco_types::Placeholder::is_in(&name)).then_some(name);
     }
     let (_, service) = spec.services.iter().find(|(name, _)| name.as_str() == found.service)?;
-    let is_covered =
-        service.container.mounts.iter().any(|mount| !matches!(mount, Mount::Anonymous { .. }) && is_at(mount, found));
+    let is_covered = service
+        .container
+        .mounts
+        .iter()
+        .any(|mount| !matches!(mount, Mount::Anonymous { .. }) && is_same_target(mount, found));
     let has_replica = service.placement != Placement::Global && found.number < service.replicas;
     (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
 }
 
-fn is_at(mount: &Mount, anonymous: &ComposeVolume) -> bool {
+fn is_same_target(mount: &Mount, anonymous: &ComposeVolume) -> bool {
     mount.target().trim_end_matches('/') == anonymous.path.trim_end_matches('/')
 }
 
 /// Returns whether the spec matches this volume by its `name:` rather than by its key.
-pub(super) fn is_by_name(volume: &ComposeVolume) -> bool {
+pub(super) fn is_matched_by_name(volume: &ComposeVolume) -> bool {
     volume.copy.as_ref().is_some_and(|copy| copy.engine_name == fixed_names::prefixed_name(&volume.name))
 }
 
@@ -61,16 +64,21 @@ pub(super) fn with_destinations(spec: &DeploymentSpec, found: Vec<(String, Compo
 
 /// Returns whether the project has a volume on the same node as this volume. If not, there is no evidence that Compose
 /// mounted this volume for the project.
-pub(super) fn is_with_project(projects: &[String], volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
-    volumes.iter().any(|own| projects.contains(&own.project) && own.host() == volume.host())
+pub(super) fn is_colocated_with_project(
+    projects: &[String],
+    volumes: &[ComposeVolume],
+    volume: &ComposeVolume,
+) -> bool {
+    volumes.iter().any(|other| projects.contains(&other.project) && other.host() == volume.host())
 }
 
 /// Drops volumes that only share a name with one of the project's: on another node, the same name is a different
 /// volume.
 fn without_unrelated(projects: &[String], volumes: &[ComposeVolume]) -> Vec<ComposeVolume> {
-    let is_with_project = |volume: &ComposeVolume| is_with_project(projects, volumes, volume);
+    let is_colocated_with_project = |volume: &ComposeVolume| is_colocated_with_project(projects, volumes, volume);
     let is_unrelated = |volume: &ComposeVolume| {
-        !is_with_project(volume) && volumes.iter().any(|meant| meant.name == volume.name && is_with_project(meant))
+        !is_colocated_with_project(volume)
+            && volumes.iter().any(|other| other.name == volume.name && is_colocated_with_project(other))
     };
     volumes.iter().filter(|volume| !is_unrelated(volume)).cloned().collect()
 }
@@ -80,11 +88,11 @@ fn without_unrelated(projects: &[String], volumes: &[ComposeVolume]) -> Vec<Comp
 /// that has any.
 fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> Vec<ComposeVolume> {
     let destination = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
-    let (by_name, by_key): (Vec<_>, Vec<_>) = volumes.iter().partition(|volume| is_by_name(volume));
+    let (by_name, by_key): (Vec<_>, Vec<_>) = volumes.iter().partition(|volume| is_matched_by_name(volume));
     let taken = Vec::from_iter(by_name.into_iter().map(destination));
     let project = projects.iter().find(|project| by_key.iter().any(|volume| volume.project == **project));
     volumes.retain(|volume| {
-        is_by_name(volume) || (Some(&volume.project) == project && !taken.contains(&destination(volume)))
+        is_matched_by_name(volume) || (Some(&volume.project) == project && !taken.contains(&destination(volume)))
     });
     volumes
 }
@@ -106,7 +114,7 @@ pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[Compos
         for mount in service.container.mounts.iter().filter(|mount| matches!(mount, Mount::Anonymous { .. })) {
             let is_owner = |owner: &DataOwner| owner.service == *name && owner.data.path() == mount.target();
             let is_kept = |copy: &VolumeCopy| copy.deployment == spec.name && copy.owner().is_some_and(is_owner);
-            let is_copied = |volume: &ComposeVolume| volume.service == name.as_str() && is_at(mount, volume);
+            let is_copied = |volume: &ComposeVolume| volume.service == name.as_str() && is_same_target(mount, volume);
             if !volumes.iter().any(is_copied) && !view.list::<VolumeCopy>().any(is_kept) {
                 empty.insert(format!("{} of service {name}", mount.target()));
             }
@@ -128,7 +136,7 @@ pub(super) fn unmatched_volumes(
     taken: &[ComposeVolume],
 ) -> Vec<ComposeVolume> {
     let is_taken =
-        |volume: &ComposeVolume| taken.iter().any(|one| one.name == volume.name && one.host() == volume.host());
+        |volume: &ComposeVolume| taken.iter().any(|other| other.name == volume.name && other.host() == volume.host());
     let is_mounted = |volume: &ComposeVolume| {
         spec.volumes.iter().filter(|(key, _)| !spec.is_self_contained_volume(key)).any(|(key, declared)| {
             spec.engine_volume(key) == volume.name || (!declared.external && key.as_str() == volume.key)
@@ -145,9 +153,9 @@ pub(super) fn has_duplicate_on_other_node(
     volume: &ComposeVolume,
 ) -> bool {
     let destination = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
-    let mut elsewhere = volumes.iter().filter(|other| other.host() != volume.host());
+    let mut on_other_nodes = volumes.iter().filter(|other| other.host() != volume.host());
     if volume.key.is_empty() {
-        return elsewhere.any(|other| {
+        return on_other_nodes.any(|other| {
             (&other.service, other.number, &other.path) == (&volume.service, volume.number, &volume.path)
         });
     }
@@ -155,7 +163,7 @@ pub(super) fn has_duplicate_on_other_node(
         service.placement == Placement::Global
             || service.container.volumes().all(|key| Some(spec.engine_volume(key)) != destination(volume))
     });
-    !is_on_each_node && elsewhere.any(|other| destination(other) == destination(volume))
+    !is_on_each_node && on_other_nodes.any(|other| destination(other) == destination(volume))
 }
 
 /// Returns whether the cluster has any data for the deployment.
@@ -170,7 +178,7 @@ fn is_recreated(view: &View, spec: &DeploymentSpec) -> bool {
 }
 
 /// Returns whether the first apply's choice to copy or leave Compose data still applies to every volume.
-pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
+pub(super) fn is_choice_valid_for_all(view: &View, spec: &DeploymentSpec) -> bool {
     let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
     is_recreated(view, spec)
         && keys
@@ -179,7 +187,7 @@ pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
 
 /// Returns whether the first apply's choice to copy or leave Compose data still applies to this volume. Only removing a
 /// named volume invalidates it, because an empty anonymous volume is removed automatically.
-pub(super) fn is_settled(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
+pub(super) fn is_choice_valid(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
     let is_kept = volume.copy.as_ref().is_some_and(|copy| view.copies_of(&copy.engine_name).next().is_some());
     is_recreated(view, spec) && (is_kept || volume.key.is_empty())
 }

@@ -9,7 +9,7 @@ use jaco_state::View;
 use jaco_types::DeploymentSpec;
 
 use super::conflicts::{describe_by_project, project_name_hint};
-use super::matching::{counterpart, is_settled, with_destinations, with_host};
+use super::matching::{counterpart, is_choice_valid, with_destinations, with_host};
 use super::search::Findings;
 
 impl Findings {
@@ -20,33 +20,33 @@ impl Findings {
         view: &View,
         spec: &DeploymentSpec,
         request: &v1::ApplyRequest,
-        own: &[ComposeVolume],
+        to_copy: &[ComposeVolume],
     ) -> Option<String> {
-        let mut others = with_destinations(spec, self.from_directory.clone());
+        let mut other_projects = with_destinations(spec, self.from_directory.clone());
         match request.compose_data() {
             ComposeData::Leave => return None,
             ComposeData::Copy => {}
-            ComposeData::Unspecified => others.retain(|volume| !is_settled(view, spec, volume)),
+            ComposeData::Unspecified => other_projects.retain(|volume| !is_choice_valid(view, spec, volume)),
         }
         let is_decided =
-            request.is_compose_project_chosen && own.iter().any(|volume| volume.project == request.compose_project);
-        if others.is_empty() || is_decided {
+            request.is_compose_project_chosen && to_copy.iter().any(|volume| volume.project == request.compose_project);
+        if other_projects.is_empty() || is_decided {
             return None;
         }
-        const EMPTY: &str = "To start with empty volumes, apply with `--empty-compose-data`";
+        const EMPTY_HINT: &str = "To start with empty volumes, apply with `--empty-compose-data`";
         if self.is_scoped {
             return Some(format!(
                 "this project has Docker Compose data under a project name other than {}. A scoped token cannot \
-                 migrate that data; use an unscoped identity. {EMPTY}",
+                 migrate that data; use an unscoped identity. {EMPTY_HINT}",
                 spec.name
             ));
         }
-        let mut all = [own, &others].concat();
+        let mut all = [to_copy, &other_projects].concat();
         all.sort_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
         all.dedup_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
         Some(format!(
             "Docker Compose ran this directory under another project name. Found {}. To migrate a project's data, \
-             stop its containers, {}, and add `--copy-compose-data`. {EMPTY}",
+             stop its containers, {}, and add `--copy-compose-data`. {EMPTY_HINT}",
             describe_by_project(&all),
             project_name_hint(request)
         ))
@@ -58,7 +58,7 @@ impl Findings {
         if self.is_scoped {
             return None;
         }
-        let mut volumes = with_destinations(spec, self.with_key.clone());
+        let mut volumes = with_destinations(spec, self.with_same_key.clone());
         let unmatched = self.from_directory.iter().filter(|(_, volume)| counterpart(spec, volume).is_none());
         volumes.extend(unmatched.cloned().map(with_host));
         (!volumes.is_empty()).then(|| describe_by_project(&volumes))

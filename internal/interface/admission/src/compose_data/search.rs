@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_types::{DeploymentSpec, Node, PullPolicy};
 
-use super::images::Reported;
-use super::{fixed_names, projects};
+use super::images::ReportedDigests;
+use super::{candidate_projects, fixed_names};
 use crate::NodeResponses;
 
 /// What the nodes reported. Each volume is paired with its host.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// Volumes under one of the project's names, and volumes that match a `name:` in the spec.
-    pub(super) own: Vec<(String, ComposeVolume)>,
+    pub(super) project_volumes: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that Compose ran from the same directory.
     pub(super) from_directory: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that share a key with the spec.
-    pub(super) with_key: Vec<(String, ComposeVolume)>,
+    pub(super) with_same_key: Vec<(String, ComposeVolume)>,
     /// Contains an entry for every tag that was queried.
-    pub(super) digests: Reported,
+    pub(super) digests: ReportedDigests,
     /// The nodes that did not respond.
     pub(super) unresponsive: Vec<Node>,
     /// Whether the caller has a scoped token, in which case other projects must not be named.
@@ -35,20 +35,21 @@ impl Findings {
                 findings.unresponsive.push(node);
                 continue;
             };
-            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
+            let on_node =
+                |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|item| (node.hostname.to_string(), item));
             for (tag, digest) in response.digests {
                 findings.digests.entry(tag).or_default().insert(node.hostname.to_string(), digest);
             }
-            findings.own.extend(on_node(response.volumes));
+            findings.project_volumes.extend(on_node(response.volumes));
             findings.from_directory.extend(on_node(response.from_folder));
-            findings.with_key.extend(on_node(response.with_key));
+            findings.with_same_key.extend(on_node(response.with_key));
         }
         findings
     }
 
     /// Keeps only the findings from this node.
     pub(super) fn restrict_to_node(&mut self, hostname: &str) {
-        for volumes in [&mut self.own, &mut self.from_directory, &mut self.with_key] {
+        for volumes in [&mut self.project_volumes, &mut self.from_directory, &mut self.with_same_key] {
             volumes.retain(|(host, _)| host == hostname);
         }
         self.digests.values_mut().for_each(|by_host| by_host.retain(|host, _| host == hostname));
@@ -63,7 +64,7 @@ impl Findings {
         let is_foreign = |(_, volume): &mut (String, ComposeVolume)| {
             volume.project != spec.name.as_str() && !names.contains(&volume.name)
         };
-        self.from_directory.extend(self.own.extract_if(.., is_foreign));
+        self.from_directory.extend(self.project_volumes.extract_if(.., is_foreign));
         // Docker may have another deployment's private image under the same tag.
         self.digests.values_mut().for_each(BTreeMap::clear);
         self.is_scoped = true;
@@ -71,12 +72,13 @@ impl Findings {
 }
 
 pub(super) fn query(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
-    let projects = projects(spec, request);
+    let projects = candidate_projects(spec, request);
     let names = fixed_names::given_names(spec);
     let mut query = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
     if request.compose_data() != ComposeData::Leave && !request.is_second && !request.pull {
         let tags = |always: bool| {
-            let services = spec.services.values().filter(move |one| (one.pull_policy == PullPolicy::Always) == always);
+            let services =
+                spec.services.values().filter(move |item| (item.pull_policy == PullPolicy::Always) == always);
             BTreeSet::from_iter(services.map(|service| &service.container.image))
         };
         query.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));

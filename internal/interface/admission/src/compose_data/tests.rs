@@ -173,7 +173,7 @@ fn copy(compose_project: &str, found: &[(String, ComposeVolume)]) -> String {
     };
     let view = cluster_store(&["a", "b"]).store.view();
     let mut spec = with_fixed_name("notes", false);
-    let projects = projects(&spec, &request);
+    let projects = candidate_projects(&spec, &request);
     let volumes = volumes_to_copy(&mut spec, &projects, found.to_vec());
     find_conflict(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", describe(&volumes)))
 }
@@ -293,7 +293,7 @@ fn a_project_on_two_nodes_is_copied_only_from_the_selected_node() {
         let compose_node = node.to_owned();
         let request = v1::ApplyRequest { compose_data, compose_node, dry_run: true, ..Default::default() };
         let view = cluster_store(&["a", "b"]).store.view();
-        let findings = Findings { own: own.to_vec(), ..Default::default() };
+        let findings = Findings { project_volumes: own.to_vec(), ..Default::default() };
         let found = evaluate(&view, &jaco_types::Requester::local(), &mut notes(), &request, findings);
         found.map_or_else(|error| error.message, |found| format!("copies {}", describe(&found.volumes)))
     };

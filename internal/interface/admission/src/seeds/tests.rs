@@ -56,7 +56,7 @@ fn a_volume_that_was_never_mounted_follows_the_project_files() {
 fn the_volume_record_protects_the_volume_of_a_deleted_deployment() {
     let cluster = cluster_store(&["a"]);
     let shop = deployment_name("shop");
-    let known = || SeededVolume::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
+    let known = || SeededVolume::of(&cluster.store.view(), &shop, &ExistingVolumes::default(), "./data").unwrap();
     let copy = VolumeCopy::new("jaco_shop_data-c2bbd0".to_owned(), NodeId(1), shop.clone(), "./data".to_owned());
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
     put(copy.clone());

@@ -88,22 +88,22 @@ impl Authorizer {
     /// alongside the listener.
     pub(crate) async fn run(&self) {
         let mut watcher = self.inner.store.watch(WatchFrom::Now);
-        let mut minute = tokio::time::interval(REAUTHORIZE_INTERVAL);
+        let mut reauthorize_timer = tokio::time::interval(REAUTHORIZE_INTERVAL);
         let mut next_check = tokio::time::Instant::now();
         loop {
-            let again = tokio::select! {
+            let should_reauthorize = tokio::select! {
                 event = watcher.next() => match event {
                     None => return,
                     Some(event) => event.wakes(Component::Access),
                 },
-                _ = minute.tick() => true,
+                _ = reauthorize_timer.tick() => true,
                 () = tokio::time::sleep_until(next_check) => {
                     next_check = tokio::time::Instant::now() + self.inner.quorum.time_until_partitioned().max(PARTITION_CHECK_INTERVAL);
                     self.inner.quorum.is_partitioned()
                 }
             };
-            if again {
-                self.inner.streams.all().iter().for_each(|stream| self.recheck(stream));
+            if should_reauthorize {
+                self.inner.streams.all().iter().for_each(|stream| self.close_if_unauthorized(stream));
             }
         }
     }
@@ -144,9 +144,9 @@ impl Authorizer {
         // This rule requires no certificate, so an invalid one is ignored: a removed node may present its old one when
         // it rejoins.
         if rule == Rule::Anyone && matches!(credentials, Credentials::Certificate(_) | Credentials::Nothing) {
-            return Ok(self.caller_with(credentials).unwrap_or(Caller::Anonymous));
+            return Ok(self.identify_caller(credentials).unwrap_or(Caller::Anonymous));
         }
-        let caller = self.caller_with(credentials)?;
+        let caller = self.identify_caller(credentials)?;
         if credentials.is_expired_node_certificate() && rule != Rule::Node {
             let text = "the node certificate has expired and can only be used to request a new one";
             return Err(UserError::new(ErrorCode::PermissionDenied, text));
@@ -159,7 +159,7 @@ impl Authorizer {
     }
 
     /// Looks up the caller with these credentials in this node's latest view.
-    fn caller_with(&self, credentials: &Credentials) -> Result<Caller, UserError> {
+    fn identify_caller(&self, credentials: &Credentials) -> Result<Caller, UserError> {
         let Inner { store, tokens, clock, .. } = &*self.inner;
         identify(&store.view(), tokens, credentials, clock.now_ms())
     }
@@ -180,7 +180,7 @@ impl Authorizer {
 
     /// Returns the caller of a rejected call. A caller with an invalid or revoked token counts as anonymous.
     fn rejected_caller<B>(&self, request: &http::Request<B>) -> Caller {
-        Credentials::of(request).and_then(|credentials| self.caller_with(&credentials)).unwrap_or(Caller::Anonymous)
+        Credentials::of(request).and_then(|credentials| self.identify_caller(&credentials)).unwrap_or(Caller::Anonymous)
     }
 
     /// Wraps a handler's response. Over the network, the response counts against the caller's limits until the client
@@ -198,13 +198,13 @@ impl Authorizer {
         let (head, body) = response.into_parts();
         // An error response consists only of headers, and must not get a second status.
         let is_stream = call.streams_response && !http_body::Body::is_end_stream(&body);
-        let open = OpenResponse::new(call.credentials, call.rule, body, permit);
+        let open_response = OpenResponse::new(call.credentials, call.rule, body, permit);
         if is_stream {
-            self.inner.streams.add(&open);
+            self.inner.streams.add(&open_response);
             // The caller may have lost its permissions while the handler was opening the stream.
-            self.recheck(&open);
+            self.close_if_unauthorized(&open_response);
         }
-        http::Response::from_parts(head, open.into_body())
+        http::Response::from_parts(head, open_response.into_body())
     }
 
     /// Reauthorizes the caller of an open stream.
@@ -223,7 +223,7 @@ impl Authorizer {
     }
 
     /// Closes a stream if its caller is no longer authorized.
-    fn recheck(&self, response: &OpenResponse) {
+    fn close_if_unauthorized(&self, response: &OpenResponse) {
         if let Err(reason) = self.reauthorize(&response.credentials, response.rule) {
             response.abort(reason);
         }

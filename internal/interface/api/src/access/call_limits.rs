@@ -69,7 +69,7 @@ impl CallLimits {
     }
 
     /// Wraps a request body so that it fails if it exceeds the limits for calls with this rule.
-    pub(crate) fn limit(&self, body: Body, rule: Rule, permit: &CallPermit) -> Body {
+    pub(crate) fn limit_body(&self, body: Body, rule: Rule, permit: &CallPermit) -> Body {
         let bytes = match rule {
             Rule::Anyone => self.limits.anonymous.request_bytes,
             Rule::Socket

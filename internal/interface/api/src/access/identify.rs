@@ -113,8 +113,8 @@ fn expired(identity: &OperatorName) -> UserError {
     UserError::new(ErrorCode::TokenInvalid, text).with("identity", identity)
 }
 
-fn revoked(what: &str, identity: &OperatorName) -> UserError {
-    UserError::new(ErrorCode::TokenRevoked, format!("this {what} for {identity} has been revoked"))
+fn revoked(credential_kind: &str, identity: &OperatorName) -> UserError {
+    UserError::new(ErrorCode::TokenRevoked, format!("this {credential_kind} for {identity} has been revoked"))
         .with("identity", identity)
 }
 

@@ -80,7 +80,7 @@ where
             } else if streams_request {
                 self.authorizer.call_limits.limit_stream(body)
             } else {
-                self.authorizer.call_limits.limit(body, authorized.rule, &permit)
+                self.authorizer.call_limits.limit_body(body, authorized.rule, &permit)
             }
         });
         let reply = self.inner.call(request).instrument(span);

@@ -27,7 +27,7 @@ pub(super) struct OpenResponse {
     pub(super) rule: Rule,
     state: Mutex<State>,
     /// Wakes the task that sends the response.
-    sender: AtomicWaker,
+    waker: AtomicWaker,
 }
 
 enum State {
@@ -44,7 +44,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl OpenResponse {
     pub(super) fn new(credentials: Credentials, rule: Rule, body: Body, permit: CallPermit) -> Arc<Self> {
         let state = Mutex::new(State::Sending { body, _permit: permit });
-        Arc::new(OpenResponse { credentials, rule, state, sender: AtomicWaker::new() })
+        Arc::new(OpenResponse { credentials, rule, state, waker: AtomicWaker::new() })
     }
 
     /// Drops the handler's body, which cancels its work. The client receives `reason` as the call's status.
@@ -52,7 +52,7 @@ impl OpenResponse {
         let mut state = lock(&self.state);
         if matches!(*state, State::Sending { .. }) {
             *state = State::Aborted(Some(reason));
-            self.sender.wake();
+            self.waker.wake();
         }
     }
 
@@ -68,7 +68,7 @@ impl http_body::Body for ResponseBody {
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        self.0.sender.register(cx.waker());
+        self.0.waker.register(cx.waker());
         match &mut *lock(&self.0.state) {
             State::Sending { body, .. } => Pin::new(body).poll_frame(cx),
             State::Aborted(reason) => Poll::Ready(reason.take().map(|reason| {

@@ -30,11 +30,11 @@ pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
 /// Returns whether there is a leader and this node had recent quorum contact. Both are required, because a partitioned
 /// node still reports the last leader that it followed.
 pub fn has_quorum(leadership: Leadership, since_quorum: Duration) -> bool {
-    let knows_leader = match leadership {
+    let is_leader_known = match leadership {
         Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
         Leadership::Follower { leader: None } => false,
     };
-    knows_leader && since_quorum <= PARTITION_TIMEOUT
+    is_leader_known && since_quorum <= PARTITION_TIMEOUT
 }
 
 /// Tracks this node's contact with a quorum.

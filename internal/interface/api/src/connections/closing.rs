@@ -13,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connections::usage::ConnectionUsage;
 
-/// Wraps a connection so that it is aborted when `end` is canceled.
-pub(crate) fn closed_by<S>(connection: S, end: &CancellationToken) -> Closable<S> {
+/// Wraps a connection so that it is aborted when `close_token` is canceled.
+pub(crate) fn closed_by<S>(connection: S, close_token: &CancellationToken) -> Closable<S> {
     // A child token has its own lock, so connections do not contend for a shared one.
-    Closable::new(connection, end.child_token())
+    Closable::new(connection, close_token.child_token())
 }
 
 /// Wraps a connection so that it is aborted when it loses its permit, and closed when it is idle.
 pub(crate) fn closed_when_idle<S>(connection: S, usage: Arc<ConnectionUsage>) -> Closable<S> {
     let mut next_check = Box::pin(tokio::time::sleep_until(Instant::now()));
-    closed_by(connection, &usage.permit().end).until_idle(move |cx| {
+    closed_by(connection, &usage.permit().close_token).with_idle_check(move |cx| {
         while next_check.as_mut().poll(cx).is_ready() {
             let Some(next) = usage.next_check(Instant::now()) else { return true };
             next_check.as_mut().reset(next);
@@ -42,9 +42,10 @@ mod tests {
     use crate::connections::usage::Timeouts;
 
     fn usage() -> Arc<ConnectionUsage> {
-        let permits = ConnectionPermits::new(PermitLimits { all: 1, uncertified: 1, per_address: 1, per_identity: 1 });
+        let permits =
+            ConnectionPermits::new(PermitLimits { total: 1, uncertified: 1, per_address: 1, per_identity: 1 });
         let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
-        let timeouts = Timeouts { unidentified: Duration::from_secs(15), idle: Duration::from_secs(300) };
+        let timeouts = Timeouts { unauthenticated: Duration::from_secs(15), idle: Duration::from_secs(300) };
         Arc::new(ConnectionUsage::new(permit, timeouts))
     }
 
@@ -61,7 +62,7 @@ mod tests {
         let usage = usage();
         let mut stream = closed_when_idle(stream, usage.clone());
         client.write_all(b"ping").await.unwrap();
-        usage.permit().end.cancel();
+        usage.permit().close_token.cancel();
         for _ in 0..2 {
             assert_eq!(stream.read(&mut [0; 4]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
         }

@@ -40,7 +40,7 @@ impl Holder {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PermitLimits {
     /// The total. Nodes are excluded, so that neither operators nor anonymous callers can lock a node out.
-    pub(crate) all: usize,
+    pub(crate) total: usize,
     /// The part of the total that peers without a certificate can use.
     pub(crate) uncertified: usize,
     /// Per address.
@@ -53,29 +53,29 @@ pub(crate) struct PermitLimits {
 #[derive(Clone)]
 pub(crate) struct ConnectionPermits {
     limits: PermitLimits,
-    taken: Arc<Mutex<Taken>>,
+    table: Arc<Mutex<PermitTable>>,
 }
 
 /// The connections that have a permit, oldest first.
 #[derive(Default)]
-struct Taken {
-    next: u64,
+struct PermitTable {
+    next_id: u64,
     entries: BTreeMap<u64, Entry>,
 }
 
 struct Entry {
     /// The holder when the connection was opened.
-    first_holder: Holder,
+    initial_holder: Holder,
     /// The authenticated holder that owns the permit; `None` while it is borrowed.
-    keeper: Option<Holder>,
+    owner: Option<Holder>,
     /// Closes the connection when another one evicts it.
-    end: CancellationToken,
+    close_token: CancellationToken,
 }
 
 impl Entry {
     /// Returns the holder that the permit currently counts against.
     fn holder(&self) -> &Holder {
-        self.keeper.as_ref().unwrap_or(&self.first_holder)
+        self.owner.as_ref().unwrap_or(&self.initial_holder)
     }
 }
 
@@ -89,62 +89,62 @@ enum PermitDecision {
 
 impl ConnectionPermits {
     pub(crate) fn new(limits: PermitLimits) -> ConnectionPermits {
-        ConnectionPermits { limits, taken: Arc::default() }
+        ConnectionPermits { limits, table: Arc::default() }
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn table(&self) -> MutexGuard<'_, PermitTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a permit for a new connection, or returns `None` if none is available. The connection must close when the
-    /// permit's `end` is canceled, which happens at the latest when `server` is canceled.
+    /// permit's `close_token` is canceled, which happens at the latest when `server` is canceled.
     pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<ConnectionPermit> {
-        let mut taken = self.taken();
-        match taken.decide(&self.limits, &holder) {
+        let mut table = self.table();
+        match table.decide(&self.limits, &holder) {
             PermitDecision::Free => {}
             PermitDecision::Evict(id) => {
-                if let Some(entry) = taken.entries.remove(&id) {
-                    entry.end.cancel();
+                if let Some(entry) = table.entries.remove(&id) {
+                    entry.close_token.cancel();
                 }
             }
             PermitDecision::Full => return None,
         }
-        let id = taken.next;
-        taken.next += 1;
-        let end = server.child_token();
-        let keeper = (!matches!(holder, Holder::Address(_))).then(|| holder.clone());
-        taken.entries.insert(id, Entry { first_holder: holder, keeper, end: end.clone() });
-        Some(ConnectionPermit { permits: self.clone(), id, end })
+        let id = table.next_id;
+        table.next_id += 1;
+        let close_token = server.child_token();
+        let owner = (!matches!(holder, Holder::Address(_))).then(|| holder.clone());
+        table.entries.insert(id, Entry { initial_holder: holder, owner, close_token: close_token.clone() });
+        Some(ConnectionPermit { permits: self.clone(), id, close_token })
     }
 }
 
-impl Taken {
+impl PermitTable {
     fn decide(&self, limits: &PermitLimits, holder: &Holder) -> PermitDecision {
-        let count = |counts: &dyn Fn(&Holder) -> bool| self.count(counts);
-        let own = count(&|present| present == holder);
+        let count = |predicate: &dyn Fn(&Holder) -> bool| self.count(predicate);
+        let holder_count = count(&|other| other == holder);
         let (max, is_uncertified) = match holder {
             Holder::Address(_) => (limits.per_address, true),
             Holder::Operator(_) => (limits.per_identity, false),
-            Holder::Node(_) if own < limits.per_identity => return PermitDecision::Free,
+            Holder::Node(_) if holder_count < limits.per_identity => return PermitDecision::Free,
             Holder::Node(_) => return PermitDecision::Full,
         };
-        if own >= max {
-            return self.oldest_borrowed(|present| present == holder);
+        if holder_count >= max {
+            return self.oldest_borrowed(|other| other == holder);
         }
-        let uncertified = count(&|present| matches!(present, Holder::Address(_)));
-        let all = uncertified + count(&|present| matches!(present, Holder::Operator(_)));
-        if all >= limits.all || (is_uncertified && uncertified >= limits.uncertified) {
+        let uncertified = count(&|other| matches!(other, Holder::Address(_)));
+        let total = uncertified + count(&|other| matches!(other, Holder::Operator(_)));
+        if total >= limits.total || (is_uncertified && uncertified >= limits.uncertified) {
             return self.oldest_borrowed(|_| true);
         }
         PermitDecision::Free
     }
 
-    fn count(&self, counts: impl Fn(&Holder) -> bool) -> usize {
-        self.entries.values().filter(|entry| counts(entry.holder())).count()
+    fn count(&self, predicate: impl Fn(&Holder) -> bool) -> usize {
+        self.entries.values().filter(|entry| predicate(entry.holder())).count()
     }
 
-    fn oldest_borrowed(&self, counts: impl Fn(&Holder) -> bool) -> PermitDecision {
-        let oldest = self.entries.iter().find(|(_, entry)| entry.keeper.is_none() && counts(entry.holder()));
+    fn oldest_borrowed(&self, predicate: impl Fn(&Holder) -> bool) -> PermitDecision {
+        let oldest = self.entries.iter().find(|(_, entry)| entry.owner.is_none() && predicate(entry.holder()));
         oldest.map_or(PermitDecision::Full, |(id, _)| PermitDecision::Evict(*id))
     }
 }
@@ -154,34 +154,34 @@ pub(crate) struct ConnectionPermit {
     permits: ConnectionPermits,
     id: u64,
     /// Canceled when another connection evicts this one, or when the server stops.
-    pub(crate) end: CancellationToken,
+    pub(crate) close_token: CancellationToken,
 }
 
 impl ConnectionPermit {
     /// Assigns the permit to this authenticated caller, so that the connection cannot be evicted. Has no effect if the
     /// caller has already reached its limit.
-    pub(crate) fn keep(&self, caller: Holder) {
-        let mut taken = self.permits.taken();
-        let kept = taken.count(|holder| *holder == caller);
-        if let Some(entry) = taken.entries.get_mut(&self.id)
-            && entry.keeper.as_ref() != Some(&caller)
-            && kept < self.permits.limits.per_identity
+    pub(crate) fn assign_to(&self, caller: Holder) {
+        let mut table = self.permits.table();
+        let held_count = table.count(|holder| *holder == caller);
+        if let Some(entry) = table.entries.get_mut(&self.id)
+            && entry.owner.as_ref() != Some(&caller)
+            && held_count < self.permits.limits.per_identity
         {
-            entry.keeper = Some(caller);
+            entry.owner = Some(caller);
         }
     }
 
     /// Marks the permit as borrowed again, for example after a revocation.
     pub(crate) fn mark_borrowed(&self) {
-        if let Some(entry) = self.permits.taken().entries.get_mut(&self.id) {
-            entry.keeper = None;
+        if let Some(entry) = self.permits.table().entries.get_mut(&self.id) {
+            entry.owner = None;
         }
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.permits.taken().entries.remove(&self.id);
+        self.permits.table().entries.remove(&self.id);
     }
 }
 
@@ -189,7 +189,7 @@ impl Drop for ConnectionPermit {
 mod tests {
     use super::*;
 
-    const LIMITS: PermitLimits = PermitLimits { all: 4, uncertified: 3, per_address: 2, per_identity: 2 };
+    const LIMITS: PermitLimits = PermitLimits { total: 4, uncertified: 3, per_address: 2, per_identity: 2 };
 
     fn address(text: &str) -> Holder {
         Holder::of(&RemoteIdentity::None, text.parse().unwrap())
@@ -206,13 +206,13 @@ mod tests {
         let take = |holder| permits.take(holder, &server).unwrap();
         let (first, second) = (take(address("192.0.2.1")), take(address("192.0.2.1")));
         let third = take(address("192.0.2.1"));
-        assert!(first.end.is_cancelled() && !second.end.is_cancelled(), "an address has two permits");
+        assert!(first.close_token.is_cancelled() && !second.close_token.is_cancelled(), "an address has two permits");
         let fourth = take(address("192.0.2.2"));
         let _fifth = take(address("192.0.2.3"));
-        assert!(second.end.is_cancelled(), "strangers have three");
-        assert!(!third.end.is_cancelled() && !fourth.end.is_cancelled());
+        assert!(second.close_token.is_cancelled(), "strangers have three");
+        assert!(!third.close_token.is_cancelled() && !fourth.close_token.is_cancelled());
         drop((first, second));
-        assert_eq!(permits.taken().entries.len(), 3, "a permit that was given on is not freed twice");
+        assert_eq!(permits.table().entries.len(), 3, "a permit that was given on is not freed twice");
     }
 
     #[test]
@@ -221,16 +221,19 @@ mod tests {
         let server = CancellationToken::new();
         let take = |holder| permits.take(holder, &server);
         let [eve, kim] = [(); 2].map(|()| take(address("192.0.2.1")).unwrap());
-        eve.keep(operator("eve"));
-        kim.keep(operator("kim"));
+        eve.assign_to(operator("eve"));
+        kim.assign_to(operator("kim"));
         let borrowed = [(); 2].map(|()| take(address("192.0.2.1")).unwrap());
-        assert!(!eve.end.is_cancelled() && !kim.end.is_cancelled(), "nor does it count for its address");
+        assert!(
+            !eve.close_token.is_cancelled() && !kim.close_token.is_cancelled(),
+            "nor does it count for its address"
+        );
         let _fifth = take(address("192.0.2.2")).unwrap();
-        assert!(borrowed[0].end.is_cancelled(), "there are four in all");
+        assert!(borrowed[0].close_token.is_cancelled(), "there are four in all");
         let node = || take(Holder::Node(NodeId(7)));
         let _nodes = [node().unwrap(), node().unwrap()];
         assert!(node().is_none(), "each node has its own");
-        borrowed[1].keep(operator("eve"));
+        borrowed[1].assign_to(operator("eve"));
         assert!(take(operator("eve")).is_none(), "eve has two");
     }
 
@@ -241,10 +244,10 @@ mod tests {
         let take = |host| permits.take(address(&format!("192.0.2.{host}")), &server).unwrap();
         let held = [1, 2, 3, 4].map(|host| {
             let permit = take(host);
-            permit.keep(operator("eve"));
+            permit.assign_to(operator("eve"));
             permit
         });
-        let ended = || held.each_ref().map(|permit| permit.end.is_cancelled());
+        let ended = || held.each_ref().map(|permit| permit.close_token.is_cancelled());
         let _new = take(9);
         assert_eq!(ended(), [false, false, true, false], "eve keeps two");
         held[0].mark_borrowed();

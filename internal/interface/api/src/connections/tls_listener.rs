@@ -35,9 +35,9 @@ pub struct PortLimits {
     /// evicts the oldest, because a legitimate client completes its handshake quickly.
     pub handshakes: usize,
     /// The time after which a connection is closed if it has made no authenticated call.
-    pub unidentified: Duration,
+    pub auth_timeout: Duration,
     /// The idle timeout, measured from the last call.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
 }
 
 impl Default for PortLimits {
@@ -47,8 +47,8 @@ impl Default for PortLimits {
             per_address: 512,
             per_identity: 64,
             handshakes: 512,
-            unidentified: Duration::from_secs(15),
-            idle: Duration::from_secs(300),
+            auth_timeout: Duration::from_secs(15),
+            idle_timeout: Duration::from_secs(300),
         }
     }
 }
@@ -56,7 +56,7 @@ impl Default for PortLimits {
 impl PortLimits {
     fn permits(&self) -> PermitLimits {
         PermitLimits {
-            all: self.connections,
+            total: self.connections,
             uncertified: self.connections - self.connections / 4,
             per_address: self.per_address,
             per_identity: self.per_identity,
@@ -67,7 +67,7 @@ impl PortLimits {
     /// yet.
     fn handshake_permits(&self) -> PermitLimits {
         let half = self.handshakes.div_ceil(2);
-        PermitLimits { all: self.handshakes, uncertified: self.handshakes, per_address: half, per_identity: 0 }
+        PermitLimits { total: self.handshakes, uncertified: self.handshakes, per_address: half, per_identity: 0 }
     }
 }
 
@@ -143,7 +143,7 @@ impl ConnectionSetup {
         }
         let accepted = tokio::select! {
             accepted = self.acceptor.accept(stream) => accepted,
-            () = handshake.end.cancelled() => {
+            () = handshake.close_token.cancelled() => {
                 tracing::debug!(%address, "too many concurrent TLS handshakes; aborted the oldest");
                 return;
             }
@@ -161,7 +161,7 @@ impl ConnectionSetup {
             tracing::debug!(%address, "closed a connection that exceeded the connection limit");
             return;
         };
-        let timeouts = Timeouts { unidentified: self.limits.unidentified, idle: self.limits.idle };
+        let timeouts = Timeouts { unauthenticated: self.limits.auth_timeout, idle: self.limits.idle_timeout };
         let usage = Arc::new(ConnectionUsage::new(permit, timeouts));
         let client = TlsClient { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.

@@ -22,7 +22,7 @@ const ANONYMOUS_CALL_TIMEOUT_FACTOR: u32 = 4;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
     /// The timeout until a caller is authenticated.
-    pub(crate) unidentified: Duration,
+    pub(crate) unauthenticated: Duration,
     /// The timeout after the last authenticated call.
     pub(crate) idle: Duration,
 }
@@ -37,8 +37,8 @@ pub(crate) struct ConnectionUsage {
 #[derive(Debug, Clone, Copy)]
 struct State {
     /// When the connection was opened or last became unauthenticated.
-    begin: Instant,
-    identified: bool,
+    unauthenticated_since: Instant,
+    is_authenticated: bool,
     /// The number of running authenticated calls.
     calls: usize,
     /// The number of running anonymous calls.
@@ -49,8 +49,14 @@ struct State {
 
 impl ConnectionUsage {
     pub(crate) fn new(permit: ConnectionPermit, timeouts: Timeouts) -> ConnectionUsage {
-        let begin = Instant::now();
-        let state = State { begin, identified: false, calls: 0, anonymous_calls: 0, idle_since: begin };
+        let unauthenticated_since = Instant::now();
+        let state = State {
+            unauthenticated_since,
+            is_authenticated: false,
+            calls: 0,
+            anonymous_calls: 0,
+            idle_since: unauthenticated_since,
+        };
         ConnectionUsage { permit, timeouts, state: Mutex::new(state) }
     }
 
@@ -72,24 +78,24 @@ impl ConnectionUsage {
         max_anonymous: usize,
     ) -> Result<Call, UserError> {
         let mut state = self.state();
-        let is_identified = caller.is_some();
+        let is_authenticated = caller.is_some();
         if let Some(caller) = caller {
-            state.identified = true;
+            state.is_authenticated = true;
             state.calls += 1;
-            self.permit.keep(caller);
+            self.permit.assign_to(caller);
         } else {
-            if state.identified && state.calls == 0 {
-                (state.identified, state.begin) = (false, Instant::now());
+            if state.is_authenticated && state.calls == 0 {
+                (state.is_authenticated, state.unauthenticated_since) = (false, Instant::now());
                 self.permit.mark_borrowed();
             }
-            if !state.identified && state.anonymous_calls >= max_anonymous {
+            if !state.is_authenticated && state.anonymous_calls >= max_anonymous {
                 let text = format!("an unauthenticated connection allows at most {max_anonymous} concurrent calls");
                 return Err(over_limit(text, max_anonymous, "calls"));
             }
             state.anonymous_calls += 1;
         }
         drop(state);
-        Ok(Call { connection: self.clone(), is_identified })
+        Ok(Call { connection: self.clone(), is_authenticated })
     }
 
     /// Returns when to check again whether the connection is in use, or `None` if it must be closed.
@@ -100,13 +106,12 @@ impl ConnectionUsage {
 
 impl State {
     fn next_check(&self, timeouts: Timeouts, now: Instant) -> Option<Instant> {
-        let at = match (self.identified, self.calls, self.anonymous_calls) {
+        let at = match (self.is_authenticated, self.calls, self.anonymous_calls) {
             (true, 0, _) => self.idle_since + timeouts.idle,
             (true, _, _) => now + timeouts.idle,
-            (false, _, 0) => self.begin + timeouts.unidentified,
-            (false, _, _) => {
-                (self.begin + timeouts.unidentified * ANONYMOUS_CALL_TIMEOUT_FACTOR).min(now + timeouts.unidentified)
-            }
+            (false, _, 0) => self.unauthenticated_since + timeouts.unauthenticated,
+            (false, _, _) => (self.unauthenticated_since + timeouts.unauthenticated * ANONYMOUS_CALL_TIMEOUT_FACTOR)
+                .min(now + timeouts.unauthenticated),
         };
         (at > now).then_some(at)
     }
@@ -115,13 +120,13 @@ impl State {
 /// A running call on a connection.
 pub(crate) struct Call {
     connection: Arc<ConnectionUsage>,
-    is_identified: bool,
+    is_authenticated: bool,
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
         let mut state = self.connection.state();
-        if self.is_identified {
+        if self.is_authenticated {
             state.calls = state.calls.saturating_sub(1);
             state.idle_since = Instant::now();
         } else {
@@ -137,15 +142,16 @@ mod tests {
     use super::*;
     use crate::connections::permits::{ConnectionPermits, PermitLimits};
 
-    const TIMEOUTS: Timeouts = Timeouts { unidentified: Duration::from_secs(15), idle: Duration::from_secs(300) };
+    const TIMEOUTS: Timeouts = Timeouts { unauthenticated: Duration::from_secs(15), idle: Duration::from_secs(300) };
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_kept_while_it_is_used() {
-        let begin = Instant::now();
-        let after = |seconds| begin + Duration::from_secs(seconds);
-        let next = |identified, calls, now| {
-            let (calls, anonymous_calls) = if identified { (calls, 0) } else { (0, calls) };
-            State { begin, identified, calls, anonymous_calls, idle_since: after(100) }.next_check(TIMEOUTS, after(now))
+        let unauthenticated_since = Instant::now();
+        let after = |seconds| unauthenticated_since + Duration::from_secs(seconds);
+        let next = |is_authenticated, calls, now| {
+            let (calls, anonymous_calls) = if is_authenticated { (calls, 0) } else { (0, calls) };
+            State { unauthenticated_since, is_authenticated, calls, anonymous_calls, idle_since: after(100) }
+                .next_check(TIMEOUTS, after(now))
         };
         assert_eq!(next(false, 0, 5), Some(after(15)));
         assert_eq!(next(false, 0, 15), None, "nobody was identified");
@@ -157,7 +163,8 @@ mod tests {
     }
     #[tokio::test(start_paused = true)]
     async fn rejected_calls_do_not_keep_a_connection_open() {
-        let permits = ConnectionPermits::new(PermitLimits { all: 2, uncertified: 2, per_address: 2, per_identity: 2 });
+        let permits =
+            ConnectionPermits::new(PermitLimits { total: 2, uncertified: 2, per_address: 2, per_identity: 2 });
         let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
         let connection = Arc::new(ConnectionUsage::new(permit, TIMEOUTS));
         let call = |caller| connection.begin_call(caller, 1).map_err(|error| error.to_string()).unwrap();

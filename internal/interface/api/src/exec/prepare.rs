@@ -16,27 +16,31 @@ use crate::read::find_deployment;
 /// The maximum length of an executable name or path in the audit log, in characters.
 const MAX_AUDIT_DETAIL_CHARS: usize = 200;
 
-pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<AuthorizedExec, UserError> {
+pub(super) fn prepare(
+    view: &View,
+    requester: &Requester,
+    mut start: v1::ExecStart,
+) -> Result<AuthorizedExec, UserError> {
     if start.action.is_some() {
         check_projects_level(view)?;
     } else if start.command.first().is_none_or(String::is_empty) {
         return Err(UserError::new(ErrorCode::ValidationFailed, "the command is empty").with("field", "command"));
     }
-    let known = view.scoped_to(&by.deployments);
-    check_preview_awake(&known, &start.target)?;
+    let visible = view.scoped_to(&requester.deployments);
+    check_preview_awake(&visible, &start.target)?;
     let Location { node, subject } = match &start.action {
         None | Some(Action::CopyFrom(_) | Action::CopyTo(_) | Action::ForwardPort(_)) => {
-            let (replica, container_id) = target::find(&known, &start.target)?;
-            authorize_exec(view, (replica, container_id), by)?;
+            let (replica, container_id) = target::find(&visible, &start.target)?;
+            authorize_exec(view, (replica, container_id), requester)?;
             start.target = replica.id.to_string();
             Location { node: replica.node, subject: Subject::Container(container_id.to_owned()) }
         }
-        Some(Action::Run(_)) => locate_one_off(view, by, &start.target)?,
+        Some(Action::Run(_)) => locate_one_off(view, requester, &start.target)?,
         Some(Action::Volume(_)) => {
             return Err(UserError::internal("cannot start the exec session", "a volume action has no container"));
         }
     };
-    Ok(AuthorizedExec { node, subject, identity: by.identity.clone(), start })
+    Ok(AuthorizedExec { node, subject, identity: requester.identity.clone(), start })
 }
 
 fn check_preview_awake(view: &View, target: &str) -> Result<(), UserError> {
@@ -58,16 +62,16 @@ struct Location {
 
 /// Selects the node for a one-off container. The requester needs the same host access permissions as for applying the
 /// deployment.
-fn locate_one_off(view: &View, by: &Requester, target: &str) -> Result<Location, UserError> {
+fn locate_one_off(view: &View, requester: &Requester, target: &str) -> Result<Location, UserError> {
     let (name, service) = target.split_once('/').unwrap_or((target, ""));
-    by.deployments.check(&by.identity, name)?;
+    requester.deployments.check(&requester.identity, name)?;
     let deployment = find_deployment(view, name)?;
     let active = view
         .get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
         .ok_or_else(|| UserError::new(ErrorCode::RevisionNotFound, "cannot read the active revision"))?;
     let (service, settings) = find_service(&active.spec, name, service)?;
     let allowed_binds = if active.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    authorize_host_access(&active.spec, by, &allowed_binds)?;
+    authorize_host_access(&active.spec, requester, &allowed_binds)?;
     let node = one_off_node(view, &active.spec, service, settings)?;
     let subject =
         Subject::Service { deployment: deployment.name.clone(), revision: active.revision, service: service.clone() };
@@ -81,13 +85,13 @@ fn find_service<'a>(
     service: &str,
 ) -> Result<(&'a ServiceName, &'a ServiceSpec), UserError> {
     let services = &spec.services;
-    let means_the_only_one = service.is_empty() && services.len() == 1;
-    let found = if means_the_only_one { services.first_key_value() } else { services.get_key_value(service) };
+    let uses_default_service = service.is_empty() && services.len() == 1;
+    let found = if uses_default_service { services.first_key_value() } else { services.get_key_value(service) };
     found.ok_or_else(|| {
-        let known: Vec<String> = services.keys().take(20).map(|service| format!("{deployment}/{service}")).collect();
-        let known = known.join(", ");
+        let visible: Vec<String> = services.keys().take(20).map(|service| format!("{deployment}/{service}")).collect();
+        let visible = visible.join(", ");
         let text = format!(
-            "specify one of these services: {known}; to use a service in a profile, first apply with that profile"
+            "specify one of these services: {visible}; to use a service in a profile, first apply with that profile"
         );
         UserError::new(ErrorCode::UnknownService, text)
     })

@@ -14,13 +14,15 @@ impl Api {
     /// Errors: `conflict`. The other nodes replicate images automatically, so the condition clears soon.
     pub(crate) async fn check_no_last_copy(&self, hostname: &str) -> Result<(), UserError> {
         let view = self.view()?;
-        let own = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());
-        let own = Vec::from_iter(own.map(|(digest, _)| digest.to_string()));
-        if own.is_empty() || view.count::<Node>() < 2 {
+        let cluster_only = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());
+        let cluster_only = Vec::from_iter(cluster_only.map(|(digest, _)| digest.to_string()));
+        if cluster_only.is_empty() || view.count::<Node>() < 2 {
             return Ok(());
         }
         let responses = self.call_all_nodes(&view, v1::NodeImagesRequest {}).await;
-        let Some(digest) = own.iter().find(|digest| has_last_copy(&responses, hostname, digest)) else { return Ok(()) };
+        let Some(digest) = cluster_only.iter().find(|digest| has_last_copy(&responses, hostname, digest)) else {
+            return Ok(());
+        };
         let text = format!(
             "{hostname} has the only copy of image {digest:.19}; retry when `jaco image list` shows another copy, \
              or pass --force"

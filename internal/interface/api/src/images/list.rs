@@ -33,19 +33,21 @@ pub(super) fn render(
         let Some(digest) = service.container.pinned_digest() else { continue };
         let tag = &service.container.image;
         let is_active = is_active(view, revision);
-        let image = images.entry((tag.clone(), digest.to_owned())).or_insert_with(|| unused(&service, digest, nodes));
+        let image = images
+            .entry((tag.clone(), digest.to_owned()))
+            .or_insert_with(|| image_without_users(&service, digest, nodes));
         add_user(image, revision, name.as_str(), is_active);
         if !is_active || !is_pinned_tag(&service) {
             continue;
         }
         match lookups.get(tag) {
-            Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
+            Some(Ok(latest)) if latest.digest != digest => image.moved_to = latest.digest.clone(),
             Some(Err(reason)) => image.lookup_error = reason.clone(),
             Some(Ok(_)) | None => {}
         }
     }
     for push in view.list::<PushedImage>() {
-        let waiting = || v1::ClusterImage {
+        let pushed_image = || v1::ClusterImage {
             image: push.image.clone(),
             digest: push.digest.clone(),
             is_only_in_cluster: true,
@@ -53,16 +55,16 @@ pub(super) fn render(
             copies: copies(&push.digest, nodes),
             ..Default::default()
         };
-        images.entry((push.image.clone(), push.digest.clone())).or_insert_with(waiting).pushed_by =
+        images.entry((push.image.clone(), push.digest.clone())).or_insert_with(pushed_image).pushed_by =
             push.identity.clone();
     }
     let mut images = Vec::from_iter(images.into_values());
     let newest = |image: &v1::ClusterImage| image.users.iter().flat_map(|user| &user.revisions).max().copied();
     images.sort_by_key(|image| (image.image.clone(), std::cmp::Reverse(newest(image))));
-    v1::ListImagesResponse { images, nodes: nodes.iter().map(store).collect() }
+    v1::ListImagesResponse { images, nodes: nodes.iter().map(store_status).collect() }
 }
 
-fn unused(
+fn image_without_users(
     service: &ServiceSpec,
     digest: &str,
     nodes: &[(&Node, Result<v1::NodeImages, UserError>)],
@@ -78,8 +80,8 @@ fn unused(
 }
 
 fn copies(digest: &str, nodes: &[(&Node, Result<v1::NodeImages, UserError>)]) -> Vec<String> {
-    let has_it = |response: &v1::NodeImages| response.digests.iter().any(|stored| stored == digest);
-    let copies = nodes.iter().filter(|(_, response)| response.as_ref().is_ok_and(has_it));
+    let has_digest = |response: &v1::NodeImages| response.digests.iter().any(|stored| stored == digest);
+    let copies = nodes.iter().filter(|(_, response)| response.as_ref().is_ok_and(has_digest));
     BTreeSet::from_iter(copies.map(|(node, _)| node.hostname.to_string())).into_iter().collect()
 }
 
@@ -99,7 +101,7 @@ fn add_user(image: &mut v1::ClusterImage, revision: &DeploymentRevision, service
     }
 }
 
-fn store((node, response): &(&Node, Result<v1::NodeImages, UserError>)) -> v1::ImageStore {
+fn store_status((node, response): &(&Node, Result<v1::NodeImages, UserError>)) -> v1::ImageStore {
     let hostname = node.hostname.to_string();
     match response {
         Ok(response) => v1::ImageStore {

@@ -38,7 +38,7 @@ impl Api {
         let Some(Message::Start(start)) = messages.next().await.and_then(|first| first.ok()?.message) else {
             return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not specify what to push"));
         };
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         let purpose = if start.image.is_empty() {
             caller.deployments.check(&caller.name, &start.deployment)?;
             let fingerprint = format!("{:.MAX_FINGERPRINT_BYTES$}", start.fingerprint);
@@ -49,15 +49,15 @@ impl Api {
         };
         check_feature_level(&view)?;
         let (api, images, identity) = (self.clone(), Arc::clone(self.parts().images()?), Arc::clone(&caller.name));
-        let known = view.scoped_to(&caller.deployments);
+        let scoped_view = view.scoped_to(&caller.deployments);
         let responses = async move {
-            let upload = match images.begin_upload(start.configuration.into(), &known).await {
+            let upload = match images.begin_upload(start.configuration.into(), &scoped_view).await {
                 Ok(upload) => upload,
                 Err(error) => return stream::iter([Err(upload_error(error))]).boxed(),
             };
             let diff_ids = upload.wanted().iter().map(ToString::to_string).collect();
             let pushed = async move {
-                let _held_until_the_end = permits;
+                let _keep_permits = permits;
                 let image = receive(upload, messages).await.map_err(upload_error)?;
                 api.replicate_image(&image).await?;
                 api.register_pushed(purpose, image, &identity).await.map(Event::Pushed)
@@ -85,10 +85,10 @@ impl Api {
             }
             Purpose::Tag(tag) => {
                 // The upload may have taken a long time, so check the permissions again.
-                let view = self.current_view().await?;
-                let by = requester(&view, identity)?;
+                let view = self.linearizable_view().await?;
+                let push_requester = requester(&view, identity)?;
                 let now_ms = parts.images()?.now_ms();
-                let transaction = jaco_controlplane::push_image(&view, (&tag, image), &by, now_ms)?;
+                let transaction = jaco_controlplane::push_image(&view, (&tag, image), &push_requester, now_ms)?;
                 parts.store.propose(transaction).await.map_err(|error| error.user_error())?;
                 None
             }

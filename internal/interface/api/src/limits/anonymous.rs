@@ -85,10 +85,10 @@ impl ByteAccount {
     pub(crate) fn add(&self, bytes: usize) -> Result<(), UserError> {
         // Only one task reads a request, so its count cannot change between the load and the store.
         let before = self.bytes.load(Ordering::Relaxed);
-        let more = counted(before + bytes) - counted(before);
+        let added = counted(before + bytes) - counted(before);
         let max = self.callers.limits.bytes;
-        let fits = |all: usize| (more == 0 || all + more <= max).then_some(all + more);
-        if self.callers.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok() {
+        let try_add = |total: usize| (added == 0 || total + added <= max).then_some(total + added);
+        if self.callers.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, try_add).is_ok() {
             self.bytes.store(before + bytes, Ordering::Relaxed);
             return Ok(());
         }

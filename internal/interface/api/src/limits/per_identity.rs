@@ -16,20 +16,20 @@ pub(crate) struct IdentityLimiter {
     unit: &'static str,
     /// The resource name in the error's message, if it differs from the unit.
     description: Option<&'static str>,
-    taken: Arc<Mutex<HashMap<Arc<str>, usize>>>,
+    counts: Arc<Mutex<HashMap<Arc<str>, usize>>>,
 }
 
 impl IdentityLimiter {
     pub(crate) fn new(max: usize, unit: &'static str) -> IdentityLimiter {
-        IdentityLimiter { max, unit, description: None, taken: Arc::default() }
+        IdentityLimiter { max, unit, description: None, counts: Arc::default() }
     }
 
     pub(crate) fn described_as(self, description: &'static str) -> IdentityLimiter {
         IdentityLimiter { description: Some(description), ..self }
     }
 
-    fn taken(&self) -> MutexGuard<'_, HashMap<Arc<str>, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn counts(&self) -> MutexGuard<'_, HashMap<Arc<str>, usize>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a permit for this identity, which counts until it is dropped. The control socket has no per-identity
@@ -40,8 +40,8 @@ impl IdentityLimiter {
         if identity.local {
             return Ok(IdentityPermit { owner: None });
         }
-        let mut taken = self.taken();
-        let count = taken.entry(identity.name.clone()).or_default();
+        let mut counts = self.counts();
+        let count = counts.entry(identity.name.clone()).or_default();
         if *count >= self.max {
             let max = self.max;
             let unit = self.unit;
@@ -65,11 +65,11 @@ pub(crate) struct IdentityPermit {
 impl Drop for IdentityPermit {
     fn drop(&mut self) {
         let Some((limiter, name)) = &self.owner else { return };
-        let mut taken = limiter.taken();
-        if let Some(count) = taken.get_mut(name) {
+        let mut counts = limiter.counts();
+        if let Some(count) = counts.get_mut(name) {
             *count -= 1;
             if *count == 0 {
-                taken.remove(name);
+                counts.remove(name);
             }
         }
     }
@@ -99,7 +99,7 @@ mod tests {
         let _kim = limiter.take(&identity("kim", false)).unwrap();
         let _local: Vec<IdentityPermit> = (0..5).map(|_| limiter.take(&identity("local", true)).unwrap()).collect();
         drop(eve);
-        assert_eq!(limiter.taken().len(), 1, "nobody is remembered who has nothing");
+        assert_eq!(limiter.counts().len(), 1, "nobody is remembered who has nothing");
         limiter.take(&identity("eve", false)).unwrap();
     }
 }

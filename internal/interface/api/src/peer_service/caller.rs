@@ -46,13 +46,13 @@ impl CallingNode {
 
 /// The sender of Raft messages. It is reauthorized for each message in a stream, which would otherwise continue after
 /// the node was removed.
-pub(super) struct Sender {
+pub(super) struct RaftSender {
     pub(super) node: CallingNode,
     /// Whether another node has confirmed the sender, in which case it may be missing from the store.
     is_confirmed: bool,
 }
 
-impl Sender {
+impl RaftSender {
     pub(super) fn is_accepted(&self, view: &View) -> bool {
         match self.node.check(view) {
             Ok(()) => true,
@@ -96,14 +96,14 @@ impl InternalApi {
 
     /// Authenticates the sender of a Raft message. This node's store may lag, so it asks other nodes to confirm an
     /// unknown sender.
-    pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<Sender, Status> {
+    pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<RaftSender, Status> {
         let node = CallingNode::of(extensions)?;
         let checked = node.check(&self.parts.store.view());
-        let Err(error) = checked else { return Ok(Sender { node, is_confirmed: false }) };
+        let Err(error) = checked else { return Ok(RaftSender { node, is_confirmed: false }) };
         let is_unknown = error.code == ErrorCode::NodeUnknown;
         // Boxed, because it would otherwise increase the size of every call's future.
         if is_unknown && Box::pin(self.parts.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
-            return Ok(Sender { node, is_confirmed: true });
+            return Ok(RaftSender { node, is_confirmed: true });
         }
         Err(to_status(&error))
     }

@@ -26,13 +26,14 @@ pub(crate) fn autoscaling(view: &View, deployment: &Deployment) -> Vec<v1::Autos
 }
 
 fn last_change(view: &View, deployment: &Deployment, service: &ServiceName) -> Option<v1::autoscaling::Change> {
-    let has = |event: &AuditRecord, key: &str, value: &str| event.payload.get(key).is_some_and(|found| found == value);
-    let concerns = |event: &&AuditRecord| {
+    let has_field =
+        |event: &AuditRecord, key: &str, value: &str| event.payload.get(key).is_some_and(|found| found == value);
+    let is_about_service = |event: &&AuditRecord| {
         let is_relevant =
-            event.event == "delete" || (event.event == "autoscale" && has(event, "service", service.as_str()));
-        is_relevant && has(event, "deployment", deployment.name.as_str())
+            event.event == "delete" || (event.event == "autoscale" && has_field(event, "service", service.as_str()));
+        is_relevant && has_field(event, "deployment", deployment.name.as_str())
     };
-    let event = view.audit().rfind(concerns).filter(|event| event.event == "autoscale")?;
+    let event = view.audit().rfind(is_about_service).filter(|event| event.event == "autoscale")?;
     let number = |key| event.payload.get(key)?.parse().ok();
     let reason = event.payload.get("reason")?.clone();
     Some(v1::autoscaling::Change { from: number("from")?, to: number("to")?, reason, at_ms: event.time_ms })

@@ -106,7 +106,7 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         }
         let id = &replica.id;
         let host = &replica.hostname;
-        let text = if jaco_controlplane::is_kept_by_data(view, spec, replica) {
+        let text = if jaco_controlplane::is_pinned_by_data(view, spec, replica) {
             format!(
                 "{id} stays on {host} with its data until you move the data with `jaco volume move` or leave it \
                  behind with `jaco volume start-empty`"
@@ -173,8 +173,8 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
     remarks
 }
 
-fn is_mounted(by: &DeploymentSpec, volume: &str) -> bool {
-    by.services.values().any(|service| by.mounts_volume(service, volume))
+fn is_mounted(candidate_spec: &DeploymentSpec, volume: &str) -> bool {
+    candidate_spec.services.values().any(|service| candidate_spec.mounts_volume(service, volume))
 }
 
 /// Returns warnings about volumes that were restored for a first apply, but that the apply does not mount.
@@ -207,14 +207,18 @@ fn anonymous_data_remark(
         return None;
     }
     let owner = copy.owner()?;
-    let is_taken = |by: &DeploymentSpec| {
-        by.services.iter().filter(|(name, _)| copy.is_for(by, name)).any(|(_, service)| {
-            let mut others = service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
-            owner.data.is_file()
-                || others.all(|mount| mount.target().trim_end_matches('/') != owner.data.path().trim_end_matches('/'))
-        })
+    let is_used_by = |candidate_spec: &DeploymentSpec| {
+        candidate_spec.services.iter().filter(|(name, _)| copy.belongs_to_service(candidate_spec, name)).any(
+            |(_, service)| {
+                let mut explicit_mounts =
+                    service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
+                owner.data.is_file()
+                    || explicit_mounts
+                        .all(|mount| mount.target().trim_end_matches('/') != owner.data.path().trim_end_matches('/'))
+            },
+        )
     };
-    if !is_taken(active) || is_taken(spec) {
+    if !is_used_by(active) || is_used_by(spec) {
         return None;
     }
     let name = copy.name();

@@ -13,7 +13,7 @@ pub(crate) fn downtime_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Re
     };
     let remark = |(name, service): (&ServiceName, &ServiceSpec)| {
         let before = active.services.get(name).filter(|before| before.hash() != service.hash())?;
-        let takes_requests = !before.ports.is_empty() || active.routes.iter().any(|route| route.service == *name);
+        let receives_traffic = !before.ports.is_empty() || active.routes.iter().any(|route| route.service == *name);
         let running = if before.placement == Placement::Global {
             u32::try_from(view.count::<jaco_types::Node>()).unwrap_or(u32::MAX)
         } else {
@@ -22,7 +22,7 @@ pub(crate) fn downtime_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Re
         let batch = service.update_config.parallelism.unwrap_or(1);
         let all_stop_together = running > 0 && (batch == 0 || running <= batch);
         let stops_first = service.replace_order(service.update_config.order) == ReplaceOrder::StopFirst;
-        if !(takes_requests && all_stop_together && stops_first) {
+        if !(receives_traffic && all_stop_together && stops_first) {
             return None;
         }
         let text =
@@ -36,8 +36,8 @@ pub(crate) fn downtime_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Re
 fn cause_and_remedy(service: &ServiceSpec, running: u32) -> String {
     if running > 1 {
         "all its replicas stop at the same time. To avoid this, lower `deploy.update_config.parallelism`".to_owned()
-    } else if let Some(obstacle) = service.overlap_obstacle() {
-        format!("the old container must stop first, because {obstacle}")
+    } else if let Some(reason) = service.start_first_blocker() {
+        format!("the old container must stop first, because {reason}")
     } else if service.update_config.order.is_some() {
         "it sets `order: stop-first`. To avoid this, use `start-first`".to_owned()
     } else {

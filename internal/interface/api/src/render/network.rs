@@ -68,9 +68,9 @@ fn entry<'a>(found: &'a mut BTreeMap<NetworkScope, v1::Network>, scope: &Network
 }
 
 fn replicas_in(view: &View, subnet: &Subnet) -> BTreeMap<String, String> {
-    let is_inside = |address: &IpAddr| matches!(address, IpAddr::V4(address) if subnet.cidr.contains(address));
+    let is_in_subnet = |address: &IpAddr| matches!(address, IpAddr::V4(address) if subnet.cidr.contains(address));
     let replicas = view.on_node::<ReplicaObserved>(subnet.node).filter_map(|replica| {
-        let address = replica.endpoints.iter().map(|endpoint| endpoint.address).find(is_inside)?;
+        let address = replica.endpoints.iter().map(|endpoint| endpoint.address).find(is_in_subnet)?;
         Some((replica.id.to_string(), address.to_string()))
     });
     replicas.collect()
@@ -93,21 +93,22 @@ pub(crate) fn connection(
 ) -> Result<v1::ExplainConnectionResponse, UserError> {
     let source_networks = networks_of(view, from)?;
     let target_networks = networks_of(view, to)?;
-    let shared = source_networks.iter().find_map(|own| target_networks.iter().find(|other| other.scope == own.scope));
+    let shared =
+        source_networks.iter().find_map(|source| target_networks.iter().find(|other| other.scope == source.scope));
     let endpoint = to.endpoints.iter().find(|endpoint| shared.is_none_or(|shared| shared.key == endpoint.network));
     let rule = match shared {
         Some(_) if from.node == to.node => rule::SAME_NODE,
         Some(_) => rule::OTHER_NODE,
-        None => rule::OTHER_SCOPE,
+        None => rule::OTHER_NETWORK,
     };
-    let end = |replica: &ReplicaObserved, networks: &[JoinedNetwork]| v1::ConnectionEnd {
+    let connection_end = |replica: &ReplicaObserved, networks: &[JoinedNetwork]| v1::ConnectionEnd {
         replica_id: replica.id.to_string(),
         host: hostname(view, replica.node),
         networks: networks.iter().map(|network| network.scope.to_string()).collect(),
     };
     Ok(v1::ExplainConnectionResponse {
-        from: Some(end(from, &source_networks)),
-        to: Some(end(to, &target_networks)),
+        from: Some(connection_end(from, &source_networks)),
+        to: Some(connection_end(to, &target_networks)),
         network: shared.map(|shared| shared.scope.to_string()).unwrap_or_default(),
         rule: rule.to_owned(),
         address: endpoint.map(|endpoint| endpoint.address.to_string()).unwrap_or_default(),

@@ -33,7 +33,7 @@ enum Evaluation {
     /// Waiting until this time, unless the state changes first.
     WaitingUntil(u64),
     /// The change is complete. Contains notes about containers on lost nodes, and routes with an increased error rate.
-    Reached(Vec<String>),
+    Completed(Vec<String>),
     Failed(UserError),
 }
 
@@ -52,12 +52,12 @@ enum ReplicaProgress<'a> {
 fn templates_to_check(view: &View, deployment: &Deployment) -> Vec<String> {
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     let Some(active) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
-    let is_for_all = matches!(active.kind, RevisionKind::Apply | RevisionKind::Rollback);
+    let applies_to_all = matches!(active.kind, RevisionKind::Apply | RevisionKind::Rollback);
     let before = deployment.previous_revision.and_then(|revision| view.spec(&deployment.name, revision));
     let mut names = Vec::new();
     for (name, service, _) in active.spec.sandbox_templates() {
         let is_unchanged = before.and_then(|spec| spec.services.get(name)) == Some(service);
-        if service.stopped.is_none() && (is_for_all || !is_unchanged) {
+        if service.stopped.is_none() && (applies_to_all || !is_unchanged) {
             names.push(name.to_string());
         }
     }
@@ -84,7 +84,7 @@ pub(super) fn outcome(
     match evaluation {
         Evaluation::Waiting => plain(State::Waiting),
         Evaluation::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
-        Evaluation::Reached(notes) => {
+        Evaluation::Completed(notes) => {
             let sandbox_templates = templates_to_check(view, deployment);
             v1::Outcome { notes, sandbox_templates, ..plain(State::Reached) }
         }
@@ -113,9 +113,9 @@ impl<'a> Change<'a> {
             rollout.state == RolloutState::Paused && rollout.has_failure() && rollout.target_revision == self.revision
         };
         if let Some(paused) = self.view.of_deployment::<Rollout>(name).find(is_paused) {
-            let next =
+            let next_steps =
                 format!("The rollout is paused; run `jaco rollout resume {name}` or `jaco rollout abort {name}`");
-            return self.failed_with(paused, &next);
+            return self.failed_with(paused, &next_steps);
         }
         if let Some(error) =
             self.status_error(ErrorCode::JobFailed).or_else(|| self.status_error(ErrorCode::DataMissing))
@@ -138,8 +138,8 @@ impl<'a> Change<'a> {
         if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
             return self.after(active.applied_at_ms, PATH_CHECK_DELAY_MS, Evaluation::Failed(error));
         }
-        let all_run = progresses.iter().all(|progress| matches!(progress, ReplicaProgress::Done));
-        if self.deployment.status != DeploymentStatus::Active || !all_run {
+        let all_done = progresses.iter().all(|progress| matches!(progress, ReplicaProgress::Done));
+        if self.deployment.status != DeploymentStatus::Active || !all_done {
             return Evaluation::Waiting;
         }
         let Some(mut notes) = self.old_containers() else { return Evaluation::Waiting };
@@ -151,14 +151,14 @@ impl<'a> Change<'a> {
         );
         let has_ports =
             !progresses.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
-        self.after(active.applied_at_ms, if has_ports { PORT_CHECK_DELAY_MS } else { 0 }, Evaluation::Reached(notes))
+        self.after(active.applied_at_ms, if has_ports { PORT_CHECK_DELAY_MS } else { 0 }, Evaluation::Completed(notes))
     }
 
     /// Returns `evaluation` once the period has passed. `since_ms` comes from another node's clock, which must not
     /// prolong the wait if it is far ahead.
-    fn after(&self, since_ms: u64, length_ms: u64, evaluation: Evaluation) -> Evaluation {
-        if self.now_ms.abs_diff(since_ms) < length_ms {
-            Evaluation::WaitingUntil(since_ms + length_ms)
+    fn after(&self, since_ms: u64, period_ms: u64, evaluation: Evaluation) -> Evaluation {
+        if self.now_ms.abs_diff(since_ms) < period_ms {
+            Evaluation::WaitingUntil(since_ms + period_ms)
         } else {
             evaluation
         }
@@ -260,12 +260,12 @@ impl<'a> Change<'a> {
         self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_obsolete).map(note).collect()
     }
 
-    fn error(&self, why: &str) -> UserError {
+    fn error(&self, cause_text: &str) -> UserError {
         let name = &self.deployment.name;
         let revision = self.revision;
         UserError::new(
             ErrorCode::RolloutAborted,
-            format!("revision {revision} of deployment {name} did not become healthy: {why}"),
+            format!("revision {revision} of deployment {name} did not become healthy: {cause_text}"),
         )
         .with("deployment", name)
         .with("revision", revision)

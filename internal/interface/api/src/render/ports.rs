@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     DeploymentName, DeploymentSpec, ErrorCode, Node, NodeState, NodeStatus, PORTS_DETAIL, PortRoute, ReplicaDesired,
-    UnavailablePorts, read_unavailable_ports,
+    UnavailablePorts, parse_unavailable_ports,
 };
 
 use super::network::hostname;
@@ -16,23 +16,24 @@ const MAX_LISTED_PORTS: usize = 5;
 /// Adds the ports that are already in use, and their nodes, to a deployment's status details. If a port is not open on
 /// any node, that becomes the status `reason`.
 pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, details: &mut BTreeMap<String, String>) {
-    let own: Vec<&PortRoute> = view.list::<PortRoute>().filter(|port| port.deployment == *deployment).collect();
-    if own.is_empty() {
+    let published: Vec<&PortRoute> = view.list::<PortRoute>().filter(|port| port.deployment == *deployment).collect();
+    if published.is_empty() {
         return;
     }
     let ready = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Ready);
     let nodes: Vec<(String, UnavailablePorts)> =
         ready.map(|status| (hostname(view, status.id), unavailable(status))).collect();
     let mut texts = Vec::new();
-    let mut is_open_nowhere = false;
-    for port in own {
+    let mut is_unavailable_everywhere = false;
+    for port in published {
         let key = (port.protocol, port.host_port);
         let before = texts.len();
         texts.extend(nodes.iter().filter_map(|(host, unavailable)| {
             let reason = unavailable.get(&key)?;
             Some(format!("cannot open port {}/{} on {host}: {reason}", port.protocol.as_str(), port.host_port))
         }));
-        is_open_nowhere |= texts.len() > before && nodes.iter().all(|(_, unavailable)| unavailable.contains_key(&key));
+        is_unavailable_everywhere |=
+            texts.len() > before && nodes.iter().all(|(_, unavailable)| unavailable.contains_key(&key));
     }
     let more = texts.len().saturating_sub(MAX_LISTED_PORTS);
     texts.truncate(MAX_LISTED_PORTS);
@@ -40,7 +41,7 @@ pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, de
     if more > 0 {
         message += &format!("; and {more} more");
     }
-    if is_open_nowhere && !details.contains_key("reason") {
+    if is_unavailable_everywhere && !details.contains_key("reason") {
         details.insert("reason".to_owned(), ErrorCode::PortConflict.as_str().to_owned());
         details.insert("message".to_owned(), message);
     } else if !message.is_empty() {
@@ -53,12 +54,12 @@ pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, de
 pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let services = spec.services.iter().filter(|(_, service)| service.keep_client_address && !service.ports.is_empty());
     let texts = services.filter_map(|(service, _)| {
-        let serves = |node: &Node| {
+        let has_replica = |node: &Node| {
             view.on_node::<ReplicaDesired>(node.id)
                 .any(|replica| replica.deployment == spec.name && replica.service == *service)
         };
         let hosts: BTreeSet<&str> =
-            view.list::<Node>().filter(|node| !serves(node)).map(|node| node.hostname.as_str()).collect();
+            view.list::<Node>().filter(|node| !has_replica(node)).map(|node| node.hostname.as_str()).collect();
         (!hosts.is_empty())
             .then(|| format!("not preserved on {}, where {service} has no replica", Vec::from_iter(hosts).join(", ")))
     });
@@ -67,5 +68,5 @@ pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Optio
 }
 
 fn unavailable(status: &NodeStatus) -> UnavailablePorts {
-    status.details.get(PORTS_DETAIL).map(|text| read_unavailable_ports(text)).unwrap_or_default()
+    status.details.get(PORTS_DETAIL).map(|text| parse_unavailable_ports(text)).unwrap_or_default()
 }

@@ -50,14 +50,14 @@ pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports
         {
             let service = services
                 .entry((&desired.deployment, desired.revision, &desired.service))
-                .or_insert_with(|| ServiceFacts::of(view, desired));
+                .or_insert_with(|| ServiceInfo::of(view, desired));
             list.push(desired_replica(view, desired, service, &reports.of(desired.node, desired.id.as_str())));
         }
     }
     for observed in view.list::<ReplicaObserved>() {
         let wanted = view.get::<ReplicaDesired>(observed.id.as_str()).is_some();
         if !wanted && filter.accepts(&observed.id, &observed.deployment, &observed.service) {
-            list.push(leaving_replica(view, observed, &reports.of(observed.node, observed.id.as_str())));
+            list.push(terminating_replica(view, observed, &reports.of(observed.node, observed.id.as_str())));
         }
     }
     list.sort_by(|a, b| a.id.cmp(&b.id));
@@ -66,7 +66,7 @@ pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports
 
 /// The data that all replicas of one service and revision share. It is computed once, because a dependency's state
 /// requires scanning all replicas.
-struct ServiceFacts<'a> {
+struct ServiceInfo<'a> {
     /// The spec that they should run.
     spec: Option<&'a ServiceSpec>,
     /// The hash of the service's spec in the active revision.
@@ -74,12 +74,12 @@ struct ServiceFacts<'a> {
     depends_on: Vec<v1::DependsOn>,
 }
 
-impl<'a> ServiceFacts<'a> {
-    fn of(view: &'a View, desired: &ReplicaDesired) -> ServiceFacts<'a> {
+impl<'a> ServiceInfo<'a> {
+    fn of(view: &'a View, desired: &ReplicaDesired) -> ServiceInfo<'a> {
         let spec = view.spec(&desired.deployment, desired.revision).and_then(|all| all.services.get(&desired.service));
         let active = view.active_spec(&desired.deployment).and_then(|all| all.services.get(&desired.service));
         let depends_on = spec.map(|spec| depends_on(view, desired, spec)).unwrap_or_default();
-        ServiceFacts { spec, active_hash: active.map(ServiceSpec::hash), depends_on }
+        ServiceInfo { spec, active_hash: active.map(ServiceSpec::hash), depends_on }
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn is_current(desired: &ReplicaDesired, observed: &ReplicaObserved) -
 fn desired_replica(
     view: &View,
     desired: &ReplicaDesired,
-    service: &ServiceFacts<'_>,
+    service: &ServiceInfo<'_>,
     report: &v1::ReplicaReport,
 ) -> v1::Replica {
     let observed = view.get::<ReplicaObserved>(desired.id.as_str());
@@ -142,7 +142,7 @@ fn port(port: &PublishedPort) -> String {
 }
 
 /// Renders a replica that is no longer desired, and whose container is being stopped.
-fn leaving_replica(view: &View, observed: &ReplicaObserved, report: &v1::ReplicaReport) -> v1::Replica {
+fn terminating_replica(view: &View, observed: &ReplicaObserved, report: &v1::ReplicaReport) -> v1::Replica {
     let host = view.get::<Node>(&observed.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
     let mut replica = v1::Replica {
         id: observed.id.to_string(),
@@ -206,12 +206,14 @@ fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     }
     replica.message = Some(format!("was on node {}, which has left the cluster", desired.hostname));
     let status = view.get::<Deployment>(desired.deployment.as_str()).map(|deployment| &deployment.status_details);
-    let is = |key: &str, value: &str| status.and_then(|details| details.get(key)).is_some_and(|found| found == value);
-    if is("reason", ErrorCode::DataMissing.as_str()) {
+    let has_detail =
+        |key: &str, value: &str| status.and_then(|details| details.get(key)).is_some_and(|found| found == value);
+    if has_detail("reason", ErrorCode::DataMissing.as_str()) {
         replica.code = Some(ErrorCode::DataMissing.as_str().to_owned());
-        let is_about_own_service = is("service", desired.service.as_str());
-        let own = if is_about_own_service { status.and_then(|details| details.get("message")) } else { None };
-        replica.message = jaco_controlplane::lost_data(view, desired).or(own.cloned()).or(replica.message.take());
+        let is_about_service = has_detail("service", desired.service.as_str());
+        let status_message = if is_about_service { status.and_then(|details| details.get("message")) } else { None };
+        replica.message =
+            jaco_controlplane::lost_data(view, desired).or(status_message.cloned()).or(replica.message.take());
     }
 }
 

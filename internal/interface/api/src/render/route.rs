@@ -24,8 +24,8 @@ pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
         replicas.entry((&desired.deployment, &desired.service)).or_default().push(desired);
     }
     let rendered = list.into_iter().map(|route| {
-        let of_service = replicas.get(&(&route.deployment, &route.service));
-        render(view, route, of_service.map(Vec::as_slice).unwrap_or_default())
+        let service_replicas = replicas.get(&(&route.deployment, &route.service));
+        render(view, route, service_replicas.map(Vec::as_slice).unwrap_or_default())
     });
     rendered.collect()
 }
@@ -40,10 +40,10 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
         let Some(observed) = observed.filter(|report| report.node == desired.node && !view.is_lost(report.node)) else {
             continue;
         };
-        let runs = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
-        ready += u32::from(runs && observed.generation == desired.generation);
+        let is_running = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
+        ready += u32::from(is_running && observed.generation == desired.generation);
         // The outgoing container keeps serving until the new one is running.
-        if runs || observed.outgoing.is_some() {
+        if is_running || observed.outgoing.is_some() {
             hosts.insert(desired.hostname.as_str());
         }
     }

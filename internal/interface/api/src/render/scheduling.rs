@@ -38,13 +38,12 @@ pub(super) fn warning(view: &View, deployment: &Deployment, rollout: &Rollout) -
     if rollout.target_revision != deployment.active_revision {
         return None;
     }
-    let rise = rollout.more_errors.as_ref()?;
-    let watched =
+    let error_increase = rollout.more_errors.as_ref()?;
+    let window =
         rollout.started_at_ms..rollout.batch_ended_at_ms.unwrap_or(rollout.started_at_ms) + POST_ROLLOUT_WINDOW_MS;
-    let went_down =
-        |node: &&Node| view.last_down_ms(node.hostname.as_str()).is_some_and(|time| watched.contains(&time));
+    let went_down = |node: &&Node| view.last_down_ms(node.hostname.as_str()).is_some_and(|time| window.contains(&time));
     let cause = view.list::<Node>().find(went_down).map(|node| format!("; {} went down at that time", node.hostname));
-    Some(format!("{rise}{}", cause.unwrap_or_default()))
+    Some(format!("{error_increase}{}", cause.unwrap_or_default()))
 }
 
 pub(crate) fn jobs<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Job> {
@@ -79,7 +78,7 @@ fn run(view: &View, run: &JobRun) -> v1::JobRun {
 
 pub(crate) fn explanation(view: &View, explanation: Explanation) -> v1::ExplainResponse {
     let scaled = view.get::<Deployment>(explanation.deployment.as_str()).map(|record| autoscaling(view, record));
-    let others = explanation.others.into_iter().map(|(hostname, rejection)| {
+    let other_nodes = explanation.other_nodes.into_iter().map(|(hostname, rejection)| {
         let (reason, remedy) = rejection.map(|rejection| (rejection.reason, rejection.remedy)).unzip();
         v1::NodeVerdict { hostname: hostname.into(), reason, remedy }
     });
@@ -87,7 +86,7 @@ pub(crate) fn explanation(view: &View, explanation: Explanation) -> v1::ExplainR
         replica_id: explanation.replica.into(),
         host: explanation.host.map(String::from),
         reasons: explanation.reasons,
-        others: others.collect(),
+        others: other_nodes.collect(),
         autoscaling: scaled.into_iter().flatten().find(|scaled| scaled.service == explanation.service.as_str()),
     }
 }

@@ -28,8 +28,8 @@ pub(super) fn all(view: &View) -> Value {
 }
 
 /// Returns the metrics address and path of a replica on this node.
-pub(super) fn of_replica(view: &View, own: NodeId, id: &str) -> Result<(SocketAddr, String), UserError> {
-    let replica = view.get::<ReplicaDesired>(id).filter(|replica| replica.node == own);
+pub(super) fn of_replica(view: &View, local_node: NodeId, id: &str) -> Result<(SocketAddr, String), UserError> {
+    let replica = view.get::<ReplicaDesired>(id).filter(|replica| replica.node == local_node);
     replica.and_then(|replica| endpoint(view, replica)).ok_or_else(|| {
         let text = format!("no replica with this ID and the label {} is running on this node", label::METRICS_PORT);
         UserError::new(ErrorCode::ReplicaNotFound, text)

@@ -1,11 +1,11 @@
-use jaco_controlplane::{Reader, read_backup};
+use jaco_controlplane::{ReaderVersion, read_backup};
 use jaco_proto::v1::backup_response::Part;
 use jaco_state::write_snapshot;
 use jaco_types::ClaimKind;
 
 use super::*;
 
-const READER: Reader<'static> = Reader { version: "1.2.3", feature_level: 1 };
+const READER: ReaderVersion<'static> = ReaderVersion { version: "1.2.3", feature_level: 1 };
 
 /// Takes a backup. Returns the archive and the last message.
 async fn take(server: &Server) -> (Vec<u8>, v1::BackupDone) {

@@ -27,7 +27,7 @@ async fn the_status_reports_a_clone_and_data_that_awaits_acceptance() {
     let server = Server::cluster().await;
     let node = NodeId(1);
     server.write(|transaction| {
-        transaction.put(NodeMark { data_waits: true, ..NodeMark::unmarked(node) });
+        transaction.put(NodeMark { data_waits: true, ..NodeMark::initial(node) });
     });
     *server.fake.sightings.lock().unwrap() = vec![
         (node, SelfCheckFinding::Cloned("192.0.2.9:7001".to_owned())),

@@ -180,7 +180,7 @@ async fn an_exec_ends_when_its_caller_is_revoked_and_counts_against_limits_until
     let ended = tokio::time::timeout(Duration::from_secs(5), responses.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::TokenRevoked);
     drop(third);
-    let free = async || server.api.inner.execs.available_permits() == 3;
+    let free = async || server.api.inner.exec_permits.available_permits() == 3;
     jaco_testkit::eventually("execs that ended make room", free).await;
     server.shutdown().await;
 }
@@ -254,7 +254,7 @@ async fn a_call_that_began_before_a_revocation_starts_no_command_after_it() {
     request.metadata_mut().insert("authorization", bearer.parse().unwrap());
     let mut client = DeployClient::new(server.anonymous().await);
     let late_start = async {
-        let is_open = async || server.api.inner.execs.available_permits() < Limits::default().execs;
+        let is_open = async || server.api.inner.exec_permits.available_permits() < Limits::default().execs;
         jaco_testkit::eventually("the call is open", is_open).await;
         server.revoke("eve");
         sender

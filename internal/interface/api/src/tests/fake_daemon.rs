@@ -161,7 +161,7 @@ impl Consensus for FakeDaemon {
         Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "nobody is there")) })
     }
 
-    fn own_address(&self) -> String {
+    fn local_address(&self) -> String {
         "10.0.0.1:7001".to_owned()
     }
 
@@ -189,7 +189,7 @@ impl Consensus for FakeDaemon {
             learners: vec![],
             store,
             last_seen_ms: [(NodeId(1), 5_000)].into(),
-            sightings: self.sightings.lock().unwrap().clone(),
+            findings: self.sightings.lock().unwrap().clone(),
         }
     }
 }
@@ -272,11 +272,11 @@ impl crate::NodeNetwork for FakeDaemon {
 }
 
 impl jaco_problems::Sources for FakeDaemon {
-    fn own_health(&self) -> v1::Vitals {
+    fn local_health(&self) -> v1::Vitals {
         self.health_data.lock().unwrap().clone()
     }
 
-    fn health_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+    fn fetch_health<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
         Box::pin(std::future::ready(Ok(v1::Vitals::default())))
     }
 

@@ -145,7 +145,7 @@ async fn is_closed(stream: &mut TlsStream<TcpStream>) -> bool {
 #[tokio::test]
 async fn an_idle_connection_is_closed_but_a_watch_stays_open() {
     let short = Duration::from_millis(300);
-    let ports = PortLimits { unidentified: short, idle: short, ..PortLimits::default() };
+    let ports = PortLimits { auth_timeout: short, idle_timeout: short, ..PortLimits::default() };
     let server = TlsServer::with_limits(Limits::default(), ports, HANDSHAKE_TIMEOUT).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     let request = v1::SubscribeRequest { kinds: vec!["Deployment".into()], ..Default::default() };

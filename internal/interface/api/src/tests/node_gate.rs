@@ -80,9 +80,9 @@ impl NodePort {
         let sessions = SessionTable::new(SessionTableOptions {
             store: store.store.clone(),
             predecessor: Arc::new(Unused),
-            own: NodeId(1),
+            local_node: NodeId(1),
             clock: Arc::new(SystemClock::default()),
-            terms: Default::default(),
+            lease_terms: Default::default(),
         });
         let api = InternalApi::new(InternalParts {
             store: store.store.clone(),

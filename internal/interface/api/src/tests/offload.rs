@@ -10,7 +10,7 @@ use super::*;
 #[tokio::test]
 async fn offloaded_work_does_not_block_the_runtime_and_counts_until_it_ends() {
     let server = Server::cluster().await;
-    let cpus = &server.api.inner.cpus;
+    let cpus = &server.api.inner.cpu_permits;
     let all = cpus.available_permits();
     let (start, started) = oneshot::channel();
     let (finish, finished) = std::sync::mpsc::channel();
@@ -31,7 +31,7 @@ async fn offloaded_work_does_not_block_the_runtime_and_counts_until_it_ends() {
 #[tokio::test]
 async fn a_change_has_its_own_thread_takes_no_cpu_permit_and_ends_with_its_call() {
     let server = Server::cluster().await;
-    server.api.inner.cpus.close();
+    server.api.inner.cpu_permits.close();
     let (start, started) = oneshot::channel();
     let (mut finish, finished) = oneshot::channel::<()>();
     let change = server.api.offload_change(async move |_| {
@@ -51,7 +51,7 @@ async fn revisions_are_committed_only_by_offloaded_changes() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     let before = server.store.view().index();
-    server.api.inner.changes.close();
+    server.api.inner.change_permits.close();
 
     assert_eq!(server.apply(JACO, COMPOSE).await.unwrap_err().code, ErrorCode::Internal);
     let rollback = v1::RollbackRequest { deployment: "shop".into(), ..Default::default() };
@@ -73,7 +73,7 @@ async fn a_secret_is_not_changed_without_a_permit_to_restart_its_services() {
     };
     set("first").await.unwrap();
     let before = server.store.view().index();
-    server.api.inner.changes.close();
+    server.api.inner.change_permits.close();
 
     assert_eq!(set("second").await.unwrap_err().code, ErrorCode::Internal);
     assert_eq!(server.store.view().index(), before);
@@ -87,7 +87,7 @@ async fn parsing_redaction_and_pinning_wait_for_a_cpu_but_a_commit_does_not() {
     server.write(|transaction| _ = transaction.put(ClusterMeta { feature_level: 7, ..meta }));
     server.apply(JACO, COMPOSE).await.unwrap();
     // From here on, offloaded work fails with `internal`.
-    server.api.inner.cpus.close();
+    server.api.inner.cpu_permits.close();
 
     assert_eq!(server.apply("nonsense: [", COMPOSE).await.unwrap_err().code, ErrorCode::Internal);
     let get = v1::GetDeploymentRequest { name: "shop".into(), ..Default::default() };

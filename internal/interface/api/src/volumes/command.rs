@@ -3,7 +3,9 @@
 //! That node checks the permissions again, because the receiving node's cluster state may be stale.
 
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_controlplane::{AllowedBinds, authorize_host_access, check_keeps_volumes, check_projects_level, find_node};
+use jaco_controlplane::{
+    AllowedBinds, authorize_host_access, check_projects_level, check_volumes_not_abandoned, find_node,
+};
 use jaco_proto::v1::node_volume_request::Message;
 use jaco_proto::{from_status, to_status, v1};
 use jaco_state::{Transaction, View};
@@ -32,27 +34,27 @@ impl Api {
         let view = self.authorize_volume_command(&command).await?;
         let node = find_node(&view, &Hostname::new(&volume.host)?)?;
         if matches!(command.verb, Verb::Restore(_) | Verb::CopyFromCompose(_)) {
-            check_keeps_volumes(&view, node.id)?;
+            check_volumes_not_abandoned(&view, node.id)?;
         }
         self.parts().store.propose(audit(&command, &node.hostname)).await.map_err(|error| error.user_error())?;
-        let others = &*self.parts().other_nodes;
+        let peers = &*self.parts().other_nodes;
         let events = if node.id == self.parts().node {
             self.parts().volumes.start(command, archive)
         } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
-            open_node_stream(others, node, messages::to_node(command, archive)).await?
+            open_node_stream(peers, node, messages::to_node(command, archive)).await?
         } else {
             let responses =
-                open_node_stream(others, node, messages::to_older_node(command, &node.hostname, archive)).await?;
+                open_node_stream(peers, node, messages::to_older_node(command, &node.hostname, archive)).await?;
             responses.try_filter_map(|response| async { Ok(messages::from_exec(response)) }).boxed()
         };
         Ok(Box::pin(events.map(move |event| {
-            let _held_until_the_end = &permits;
+            let _keep_permits = &permits;
             event
         })))
     }
 
     /// Starts a command on one of this node's volumes, for an operator who called another node.
-    pub(super) async fn command_own_volume(
+    pub(super) async fn command_local_volume(
         &self,
         command: Command,
         archive: ChunkStream<'static>,
@@ -70,13 +72,13 @@ impl Api {
         let Some(Message::Command(command)) = first.and_then(|first| first.message) else {
             return Err(messages::malformed());
         };
-        let events = self.command_own_volume(messages::command(command)?, messages::archive(requests)).await?;
+        let events = self.command_local_volume(messages::command(command)?, messages::archive(requests)).await?;
         Ok(events.map_err(|error| to_status(&error)).boxed())
     }
 
     /// Authorizes a command, and returns the view used for the check.
     async fn authorize_volume_command(&self, command: &Command) -> Result<View, UserError> {
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         check_projects_level(&view)?;
         if matches!(command.verb, Verb::CopyFromCompose(_))
             && !requester(&view, &command.identity)?.permissions.allows_privileged
@@ -101,16 +103,19 @@ impl Api {
 /// Checks that an operator may access a volume. A volume's content can make a container run any command, so an admin
 /// also needs the host access permissions of every deployment that mounts it.
 pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
-    let by = requester(view, identity)?;
-    if !by.permissions.role.allows(Role::Admin) {
-        let text = format!("{identity} has the {} role, but this call requires the admin role", by.permissions.role);
+    let volume_requester = requester(view, identity)?;
+    if !volume_requester.permissions.role.allows(Role::Admin) {
+        let text = format!(
+            "{identity} has the {} role, but this call requires the admin role",
+            volume_requester.permissions.role
+        );
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
     // The name becomes part of file paths, so reject any name that could escape the directory. Volumes and replicas
     // have the same naming rules.
     jaco_types::ReplicaId::new(volume)?;
     for spec in specs_with(view, volume) {
-        authorize_host_access(spec, &by, &AllowedBinds::default())?;
+        authorize_host_access(spec, &volume_requester, &AllowedBinds::default())?;
     }
     Ok(())
 }
@@ -122,13 +127,13 @@ fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a D
     let owner = view.list::<VolumeCopy>().find(|copy| is_match(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     active.filter(move |spec| {
-        let owns_it = owner == Some(&spec.name);
-        owns_it || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume))
+        let is_owner = owner == Some(&spec.name);
+        is_owner || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume))
     })
 }
 
 fn audit(command: &Command, host: &Hostname) -> Transaction {
-    let (event, other) = match &command.verb {
+    let (event, extra_field) = match &command.verb {
         Verb::Backup | Verb::FrozenBackup(_) => ("volume_backup", None),
         Verb::Restore(_) => ("volume_restore", None),
         Verb::Move(to) => ("volume_move", Some(("to", to.to_string()))),
@@ -137,7 +142,8 @@ fn audit(command: &Command, host: &Hostname) -> Transaction {
     };
     let mut transaction = Transaction::new(&*command.identity);
     for volume in command.volumes() {
-        transaction.audit(event, [("volume", volume), ("host", host.to_string())].into_iter().chain(other.clone()));
+        transaction
+            .audit(event, [("volume", volume), ("host", host.to_string())].into_iter().chain(extra_field.clone()));
     }
     transaction
 }

@@ -24,12 +24,12 @@ impl Api {
         let mut responded = BTreeSet::new();
         for (node, response) in self.call_all_nodes(view, v1::ListRequest {}).await {
             match response {
-                Ok(own) => {
+                Ok(owned) => {
                     responded.insert(node.id);
-                    list.volumes.extend(own.volumes.into_iter().map(|volume| annotate(view, node.id, volume, true)));
+                    list.volumes.extend(owned.volumes.into_iter().map(|volume| annotate(view, node.id, volume, true)));
                     let host = node_name(view, node.id);
                     list.replaced
-                        .extend(own.replaced.into_iter().map(|volume| v1::Volume { host: host.clone(), ..volume }));
+                        .extend(owned.replaced.into_iter().map(|volume| v1::Volume { host: host.clone(), ..volume }));
                 }
                 Err(error) => drop(list.unanswered.insert(node.hostname.to_string(), error.message)),
             }
@@ -44,7 +44,7 @@ impl Api {
         };
         for copy in view
             .list::<VolumeCopy>()
-            .filter(|copy| !copy.is_superseded() && !copy.is_host_path() && !view.is_left_by_preview(copy))
+            .filter(|copy| !copy.is_superseded() && !copy.is_host_path() && !view.is_data_of_ended_preview(copy))
             .filter(is_missing)
         {
             let engine_name = copy.volume.clone();
@@ -73,31 +73,32 @@ impl Api {
         request: &v1::ChooseCopyRequest,
     ) -> Result<v1::ChooseCopyResponse, UserError> {
         let identity = caller.name.to_string();
-        let view = self.current_view().await?;
+        let view = self.linearizable_view().await?;
         authorize_volume_access(&view, &identity, &request.engine_name)?;
         let new_node =
             if request.take.is_empty() { None } else { Some(find_node(&view, &Hostname::new(&request.take)?)?) };
         let same_name_copy = new_node.and_then(|node| renamed_copy_on(&view, &request.engine_name, node.id));
         let volume = same_name_copy.as_ref().map_or(&request.engine_name, |copy| &copy.volume).clone();
         let list = self.list_copies(&view).await;
-        let on = |node: &Node| {
+        let volume_on = |node: &Node| {
             list.volumes.iter().find(|found| found.engine_name == volume && found.host == node.hostname.as_str())
         };
-        let lacks_it = |node: &&Node| on(node).is_none() && !list.unanswered.contains_key(node.hostname.as_str());
+        let lacks_volume =
+            |node: &&Node| volume_on(node).is_none() && !list.unanswered.contains_key(node.hostname.as_str());
         let mut choice = CopyChoice {
             volume: volume.clone(),
-            take: None,
+            selected: None,
             instead_of: (!request.instead_of.is_empty()).then(|| AbandonedCopy::Named(request.instead_of.clone())),
-            absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
+            absent_on: view.list::<Node>().filter(lacks_volume).map(|node| node.id).collect(),
         };
         if let Some(node) = new_node {
-            choice.take =
+            choice.selected =
                 Some(match same_name_copy.iter().chain(view.copies_of(&volume)).find(|copy| copy.is_host_path()) {
                     // If the path does not exist on the node, the replicas wait there until it does.
-                    Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
+                    Some(recorded) => VolumeCopy::of_host_path(&recorded.source, node.id, recorded.deployment.clone()),
                     None => {
                         let text = format!("node {} is not responding, or has no volume {volume}", node.hostname);
-                        let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
+                        let found = volume_on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
                         VolumeCopy::new(
                             volume.clone(),
                             node.id,
@@ -173,40 +174,40 @@ fn annotate(view: &View, node: NodeId, mut volume: v1::Volume, is_present: bool)
         volume.divergence =
             copy.divergence().map(|Divergence { from_ms, until_ms }| v1::volume::Divergence { from_ms, until_ms });
     }
-    if let Some(unnamed) =
+    if let Some(anonymous) =
         copy.filter(|copy| copy.owner().is_some()).or_else(|| view.anonymous_copy(&volume.engine_name))
     {
-        (volume.deployment, volume.source) = (unnamed.deployment.to_string(), unnamed.source.clone());
-        (volume.is_anonymous, volume.is_file) = (!unnamed.is_file(), unnamed.is_file());
+        (volume.deployment, volume.source) = (anonymous.deployment.to_string(), anonymous.source.clone());
+        (volume.is_anonymous, volume.is_file) = (!anonymous.is_file(), anonymous.is_file());
         volume.services = copy.map(|copy| users_of_anonymous(view, copy, is_present)).unwrap_or_default();
         volume.is_unassigned = copy.is_none();
-        volume.has_unknown_path = unnamed.has_unknown_path();
+        volume.has_unknown_path = anonymous.has_unknown_path();
         return volume;
     }
     if volume.is_older {
         return volume;
     }
     // Another deployment may have taken over the volume by using its name.
-    let own = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
+    let owned = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
     let writers =
         copy.into_iter().flat_map(|copy| &copy.writers).filter_map(|writer| view.active_spec(&writer.deployment));
-    let specs: BTreeMap<_, _> = own.into_iter().chain(writers).map(|spec| (&spec.name, spec)).collect();
+    let specs: BTreeMap<_, _> = owned.into_iter().chain(writers).map(|spec| (&spec.name, spec)).collect();
     for spec in specs.into_values() {
         for (name, service) in &spec.services {
-            let runs_here = || {
+            let runs_on_node = || {
                 view.on_node::<ReplicaDesired>(node)
                     .any(|replica| replica.deployment == spec.name && replica.service == *name)
             };
             let uses = |key| {
                 if is_present {
-                    runs_here() || data_nodes(view, spec, name, key).contains(&node)
+                    runs_on_node() || data_nodes(view, spec, name, key).contains(&node)
                 } else {
                     needs_copy(view, spec, name, key, node)
                 }
             };
             if service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name)).any(uses) {
-                let is_own = spec.name.as_str() == volume.deployment;
-                volume.services.push(if is_own { name.to_string() } else { format!("{}/{name}", spec.name) });
+                let is_owner = spec.name.as_str() == volume.deployment;
+                volume.services.push(if is_owner { name.to_string() } else { format!("{}/{name}", spec.name) });
             }
         }
     }
@@ -230,15 +231,19 @@ fn users_of_anonymous(view: &View, copy: &VolumeCopy, is_present: bool) -> Vec<S
         let replicas = stopped.map_or_else(|| deployment.replicas_of(name, service), |stopped| stopped.replicas);
         let has_replica = owner.index.number().map_or(is_global, |number| !is_global && number < replicas);
         let is_needed = !is_global && service.reschedule != Reschedule::Always && copy.is_written;
-        copy.is_for(spec, name) && has_replica && (is_present || is_needed || is_awaited_by(view, spec, name, copy))
+        copy.belongs_to_service(spec, name)
+            && has_replica
+            && (is_present || is_needed || is_awaited_by(view, spec, name, copy))
     });
     let mut users = Vec::from_iter(users.map(|(name, _)| name.to_string()));
     // During a rollout, the replica of a removed service may still be running.
-    let has_it = |replica: &&ReplicaDesired| {
+    let mounts_copy = |replica: &&ReplicaDesired| {
         view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_mounted_by(spec, replica))
     };
     if users.is_empty() && is_present {
-        users.extend(view.on_node::<ReplicaDesired>(copy.node).find(has_it).map(|replica| replica.service.to_string()));
+        users.extend(
+            view.on_node::<ReplicaDesired>(copy.node).find(mounts_copy).map(|replica| replica.service.to_string()),
+        );
     }
     users
 }

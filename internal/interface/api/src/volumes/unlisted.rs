@@ -11,23 +11,23 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         let Some(spec) = view.spec(&replica.deployment, replica.revision) else { continue };
         let host = &replica.hostname;
         let is_recorded = || view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_mounted_by(spec, replica));
-        if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
+        if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.has_anonymous_volumes)
             && !is_recorded()
         {
             found.insert(format!("the anonymous volumes and modified project files of {} on {host}", replica.id));
         }
         // Volume commands can access a volume that the cluster created, even if this deployment declares it as
         // external.
-        let is_foreign = |key| {
+        let is_unmanaged = |key| {
             spec.volumes.get(key).is_some_and(|volume| volume.external)
                 && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external())
         };
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
             Mount::Bind { source, .. } if jaco_types::is_data_path(source) => {
-                Some(format!("the path {} on {host}", spec.filled_for(replica, source)))
+                Some(format!("the path {} on {host}", spec.expand_for(replica, source)))
             }
-            Mount::Volume { source, .. } if is_foreign(source) => {
+            Mount::Volume { source, .. } if is_unmanaged(source) => {
                 Some(format!("the external volume {} on {host}", spec.engine_volume(source)))
             }
             Mount::Bind { .. }
@@ -66,8 +66,9 @@ mod tests {
         let cluster = cluster_store(&["a"]);
         let shop = deployed(deployment_spec("shop", [("db", db)]));
         let desired = replica_desired(&shop.revision, "db", 0, cluster.store.view().list::<Node>().next().unwrap());
-        let seen = ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
-        cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(seen)).unwrap();
+        let observed =
+            ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
+        cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(observed)).unwrap();
         let expected = ["the anonymous volumes and modified project files of shop-db-0 on a", "the path /srv/db on a"];
         assert_eq!(unlisted(&cluster.store.view()), expected);
     }

@@ -20,7 +20,7 @@ pub(super) fn field(path: &str) -> &str {
 
 /// Formats a value in compose file syntax. `path` is the field's path in the spec.
 pub(super) fn value(path: &str, value: &Value) -> String {
-    let written = match path {
+    let formatted = match path {
         "resources.nano_cpus" | "resources.reserved_nano_cpus" => value.as_u64().map(|nanos| decimal(nanos, 9)),
         "resources.memory" | "resources.memory_reservation" | "resources.memory_swap" | "shm_size" => {
             value.as_u64().map(bytes)
@@ -45,7 +45,7 @@ pub(super) fn value(path: &str, value: &Value) -> String {
         "mounts" => list(value, mount),
         _ => None,
     };
-    written.unwrap_or_else(|| value.to_string())
+    formatted.unwrap_or_else(|| value.to_string())
 }
 
 /// Formats `number` / 10^`digits` as a decimal, such as `0.5`.

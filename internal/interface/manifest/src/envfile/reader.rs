@@ -35,15 +35,15 @@ pub(super) fn raw(text: &str) -> Result<EnvFile, Vec<Problem>> {
 
 pub(super) fn dotenv(
     text: &str,
-    outer: &dyn Fn(&str) -> Option<String>,
-    before: &dyn Fn(&str) -> Option<String>,
+    override_lookup: &dyn Fn(&str) -> Option<String>,
+    fallback_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<EnvFile, Vec<Problem>> {
     let mut reader = Reader {
         rest: text,
         line: 1,
-        outer,
-        before,
-        earlier: HashMap::new(),
+        override_lookup,
+        fallback_lookup,
+        parsed_values: HashMap::new(),
         bytes_left: MAX_BYTES,
         file: EnvFile::default(),
     };
@@ -76,10 +76,10 @@ enum ParseError {
 struct Reader<'a> {
     rest: &'a str,
     line: usize,
-    outer: &'a dyn Fn(&str) -> Option<String>,
-    before: &'a dyn Fn(&str) -> Option<String>,
+    override_lookup: &'a dyn Fn(&str) -> Option<String>,
+    fallback_lookup: &'a dyn Fn(&str) -> Option<String>,
     /// The values from earlier lines, used to resolve references.
-    earlier: HashMap<String, String>,
+    parsed_values: HashMap<String, String>,
     bytes_left: usize,
     file: EnvFile,
 }
@@ -133,25 +133,25 @@ impl<'a> Reader<'a> {
         let name = text.get(..end).unwrap_or_default().trim().to_owned();
         check_name(&name).map_err(ParseError::Line)?;
         self.advance(end + 1);
-        let after_blank = self.rest.starts_with([' ', '\t']);
+        let after_whitespace = self.rest.starts_with([' ', '\t']);
         self.skip_whitespace();
         let value = match self.rest.chars().next() {
             Some(quote @ ('"' | '\'')) => self.quoted(quote, &name)?,
-            _ => self.unquoted(&name, after_blank)?,
+            _ => self.unquoted(&name, after_whitespace)?,
         };
         if value.contains('\0') {
             return Err(ParseError::Line("a variable must not contain a NUL byte".to_owned()));
         }
-        self.earlier.insert(name.clone(), value.clone());
+        self.parsed_values.insert(name.clone(), value.clone());
         self.file.variables.push(Variable { name, value: Some(value), line });
         Ok(())
     }
 
     /// Parses an unquoted value. A comment starts only after whitespace: `A=#fff` is a color, and `A= # unset` is
     /// empty.
-    fn unquoted(&mut self, name: &str, after_blank: bool) -> Result<String, ParseError> {
+    fn unquoted(&mut self, name: &str, after_whitespace: bool) -> Result<String, ParseError> {
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
-        let is_comment = after_blank && text.starts_with('#');
+        let is_comment = after_whitespace && text.starts_with('#');
         let comment =
             if is_comment { Some(0) } else { [text.find(" #"), text.find("\t#")].into_iter().flatten().min() };
         let value = comment.map_or(text, |at| text.get(..at).unwrap_or_default()).trim_end();
@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
             let message = format!("the value of {} has no closing quote", quote(name));
             return Err(ParseError::File(Some(message)));
         };
-        let inside = body.get(..end).unwrap_or_default();
+        let content = body.get(..end).unwrap_or_default();
         let after = body.get(end + 1..).unwrap_or_default();
         let after = after.get(..after.find('\n').unwrap_or(after.len())).unwrap_or_default();
         if !after.trim().is_empty() && !after.trim_start().starts_with('#') {
@@ -179,8 +179,8 @@ impl<'a> Reader<'a> {
             self.file.trailing_text.push((name.to_owned(), self.line));
         }
         let value = match quote_mark {
-            '\'' => inside.replace("\\'", "'"),
-            _ => self.expand(&unescape(inside), name)?,
+            '\'' => content.replace("\\'", "'"),
+            _ => self.expand(&unescape(content), name)?,
         };
         self.advance(end + 2);
         self.skip_line();
@@ -191,16 +191,19 @@ impl<'a> Reader<'a> {
         if !text.contains('$') {
             return Ok(text.to_owned());
         }
-        let explain = |problem: TemplateProblem| match problem {
+        let to_parse_error = |problem: TemplateProblem| match problem {
             TemplateProblem::TooLong { .. } => ParseError::File(None),
             TemplateProblem::Required { .. } | TemplateProblem::Syntax { .. } => {
                 ParseError::Line(format!("cannot interpolate the value of {}: {problem}", quote(name)))
             }
         };
-        let template = Template::parse(text).map_err(explain)?;
-        let lookup =
-            |name: &str| (self.outer)(name).or_else(|| self.earlier.get(name).cloned()).or_else(|| (self.before)(name));
-        let expanded = template.expand(&lookup, self.bytes_left).map_err(explain)?;
+        let template = Template::parse(text).map_err(to_parse_error)?;
+        let lookup = |name: &str| {
+            (self.override_lookup)(name)
+                .or_else(|| self.parsed_values.get(name).cloned())
+                .or_else(|| (self.fallback_lookup)(name))
+        };
+        let expanded = template.expand(&lookup, self.bytes_left).map_err(to_parse_error)?;
         self.bytes_left -= expanded.text.len().min(self.bytes_left);
         let line = self.line;
         self.file.unset.extend(expanded.unset.into_iter().map(|name| (name, line)));

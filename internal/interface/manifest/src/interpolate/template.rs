@@ -56,12 +56,12 @@ pub struct Expanded {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
     /// A `${` that does not start a valid reference.
-    #[error("{what} in {shown}; write `$$` for a literal dollar sign")]
+    #[error("{reason} in {snippet}; write `$$` for a literal dollar sign")]
     Syntax {
         /// What is wrong.
-        what: &'static str,
+        reason: &'static str,
         /// The offending text, quoted.
-        shown: String,
+        snippet: String,
     },
     /// A variable that is required by `:?` or `?` has no value.
     #[error("variable {} is required{}{message}", quote(name), if message.is_empty() { "" } else { ": " })]
@@ -112,21 +112,21 @@ impl<'a> Parser<'a> {
         self.text.get(self.at..).unwrap_or_default()
     }
 
-    fn syntax(&self, what: &'static str, from: usize) -> Problem {
-        Problem::Syntax { what, shown: quote(self.text.get(from..).unwrap_or_default()) }
+    fn syntax_error(&self, reason: &'static str, from: usize) -> Problem {
+        Problem::Syntax { reason, snippet: quote(self.text.get(from..).unwrap_or_default()) }
     }
 
     /// Parses up to the end of the input. Inside a reference, which starts at offset `reference_start`, stops after the
     /// closing brace.
-    fn parts(&mut self, depth: usize, opened: Option<usize>) -> Result<Vec<Part>, Problem> {
+    fn parts(&mut self, depth: usize, reference_start: Option<usize>) -> Result<Vec<Part>, Problem> {
         let mut parts = Vec::new();
         let mut literal = String::new();
         let mut braces = 0usize;
         loop {
             let rest = self.rest();
             let Some(c) = rest.chars().next() else {
-                if let Some(from) = opened {
-                    return Err(self.syntax("unclosed `${`", from));
+                if let Some(from) = reference_start {
+                    return Err(self.syntax_error("unclosed `${`", from));
                 }
                 break;
             };
@@ -145,7 +145,7 @@ impl<'a> Parser<'a> {
                         self.at += 1;
                     }
                 },
-                '}' if opened.is_some() && braces == 0 => {
+                '}' if reference_start.is_some() && braces == 0 => {
                     self.at += 1;
                     break;
                 }
@@ -172,11 +172,11 @@ impl<'a> Parser<'a> {
         let after = self.text.get(self.at + 1..).unwrap_or_default();
         if let Some(braced) = after.strip_prefix('{') {
             if depth >= MAX_NESTING {
-                return Err(self.syntax("default values are nested too deeply", from));
+                return Err(self.syntax_error("default values are nested too deeply", from));
             }
             let name = name_at_start(braced);
             if name.is_empty() {
-                return Err(self.syntax("missing variable name after `${`", from));
+                return Err(self.syntax_error("missing variable name after `${`", from));
             }
             self.at += 2 + name.len();
             let form = self.form(depth, from)?;
@@ -199,7 +199,7 @@ impl<'a> Parser<'a> {
             return Ok(Form::Plain);
         }
         if rest.is_empty() {
-            return Err(self.syntax("unclosed `${`", from));
+            return Err(self.syntax_error("unclosed `${`", from));
         }
         let (condition, operator) = match rest.strip_prefix(':') {
             Some(after) => (Condition::UnsetOrEmpty, after),
@@ -211,7 +211,7 @@ impl<'a> Parser<'a> {
             Some('+') => Form::Alternative,
             _ => {
                 return Err(
-                    self.syntax("expected `}`, `:-`, `-`, `:?`, `?`, `:+` or `+` after the variable name", from)
+                    self.syntax_error("expected `}`, `:-`, `-`, `:?`, `?`, `:+` or `+` after the variable name", from)
                 );
             }
         };

@@ -97,8 +97,8 @@ fn schedule(report: &mut Report<'_>, cron: &Field<'_>, zone: Option<&Field<'_>>)
     let time_zone = zone.and_then(|zone| read::text(report, zone)).unwrap_or_else(|| "UTC".to_owned());
     let schedule = Schedule { cron: read::text(report, cron)?, time_zone };
     if let Err(error) = schedule.next_after(VALIDATION_START_MS) {
-        let wrong = if error == ScheduleError::TimeZone { zone.unwrap_or(cron) } else { cron };
-        report.invalid(wrong, error.to_string());
+        let invalid_field = if error == ScheduleError::TimeZone { zone.unwrap_or(cron) } else { cron };
+        report.invalid(invalid_field, error.to_string());
     }
     Some(schedule)
 }

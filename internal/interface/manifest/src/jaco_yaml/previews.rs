@@ -2,7 +2,7 @@
 
 use jaco_types::{Domain, NetworkName, PreviewRules, SecretName, VolumeName, node_path};
 
-use super::{key, switch};
+use super::{key, on_off};
 use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
@@ -35,8 +35,8 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
             "secrets" => {
                 for entry in report.entries(&value) {
                     let child = value.child(entry);
-                    let given = read::text(report, &child).and_then(|name| secret(report, &child, &name));
-                    rules.secrets.extend(secret(report, &child, &entry.key).zip(given));
+                    let replacement = read::text(report, &child).and_then(|name| secret(report, &child, &name));
+                    rules.secrets.extend(secret(report, &child, &entry.key).zip(replacement));
                 }
             }
             "paths" => {
@@ -58,11 +58,11 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
             "networks" => {
                 for entry in report.entries(&value) {
                     let child = value.child(entry);
-                    let given = read::text(report, &child).and_then(|name| network(report, &child, &name));
-                    rules.networks.extend(network(report, &child, &entry.key).zip(given));
+                    let replacement = read::text(report, &child).and_then(|name| network(report, &child, &name));
+                    rules.networks.extend(network(report, &child, &entry.key).zip(replacement));
                 }
             }
-            _ => rules.schedules = switch(report, &value).unwrap_or(false),
+            _ => rules.schedules = on_off(report, &value).unwrap_or(false),
         }
     }
     rules

@@ -57,7 +57,7 @@ struct CheckSettings {
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
     let mut common = CheckSettings::default();
     let mut start_period = START_PERIOD;
-    let mut own = [None, None];
+    let mut overrides = [None, None];
     if field.scalar().is_some() {
         if let Some(path) = field.scalar().map(|scalar| &scalar.text).filter(|text| text.starts_with('/')) {
             report
@@ -69,14 +69,14 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
     } else {
         for (key, value) in report.supported_fields(field, &PROBE) {
             match key {
-                "start_period" => start_period = time(report, &value).unwrap_or(start_period),
-                "ready" => own[0] = Some(value),
-                "alive" => own[1] = Some(value),
+                "start_period" => start_period = duration(report, &value).unwrap_or(start_period),
+                "ready" => overrides[0] = Some(value),
+                "alive" => overrides[1] = Some(value),
                 _ => common.read(report, key, &value),
             }
         }
     }
-    let [ready, alive] = own;
+    let [ready, alive] = overrides;
     let ready = check(report, ready.as_ref(), &common, READY_DEFAULTS);
     let alive = check(report, alive.as_ref(), &common, ALIVE_DEFAULTS);
     if ready.is_none() && alive.is_none() {
@@ -92,24 +92,27 @@ fn check(
     common: &CheckSettings,
     (interval, timeout, retries): (Duration, Duration, u32),
 ) -> Option<Check> {
-    let mut own = CheckSettings::default();
+    let mut overrides = CheckSettings::default();
     if let Some(field) = field {
         match field.scalar().and_then(|scalar| parse_bool(&scalar.text)) {
             Some(false) => return None,
             Some(true) => {}
-            None => report.supported_fields(field, &CHECK).iter().for_each(|(key, value)| own.read(report, key, value)),
+            None => report
+                .supported_fields(field, &CHECK)
+                .iter()
+                .for_each(|(key, value)| overrides.read(report, key, value)),
         }
-        if own.check_type.is_none() && common.check_type.is_none() {
+        if overrides.check_type.is_none() && common.check_type.is_none() {
             report.invalid(field, "`http` or `tcp` is required, either here or directly under `probe`");
         }
     }
     Some(Check {
-        path: own.check_type.or(common.check_type.clone())?,
-        port: own.port.or(common.port).unwrap_or(0),
-        host: own.host.or(common.host.clone()),
-        interval_ms: milliseconds(own.interval.or(common.interval).unwrap_or(interval)),
-        timeout_ms: milliseconds(own.timeout.or(common.timeout).unwrap_or(timeout)),
-        retries: own.retries.or(common.retries).unwrap_or(retries),
+        path: overrides.check_type.or(common.check_type.clone())?,
+        port: overrides.port.or(common.port).unwrap_or(0),
+        host: overrides.host.or(common.host.clone()),
+        interval_ms: milliseconds(overrides.interval.or(common.interval).unwrap_or(interval)),
+        timeout_ms: milliseconds(overrides.timeout.or(common.timeout).unwrap_or(timeout)),
+        retries: overrides.retries.or(common.retries).unwrap_or(retries),
     })
 }
 
@@ -139,21 +142,21 @@ impl CheckSettings {
                     report.wrong_type(field, "a hostname such as shop.example.org");
                 }
             }
-            "interval" => self.interval = time(report, field),
-            "timeout" => self.timeout = time(report, field),
+            "interval" => self.interval = duration(report, field),
+            "timeout" => self.timeout = duration(report, field),
             _ => self.retries = read::integer(report, field, 1, 1000).and_then(|count| count.try_into().ok()),
         }
     }
 }
 
-fn time(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
-    let time = read::duration(report, field)?;
-    if !(MIN_DURATION..=MAX_DURATION).contains(&time) {
+fn duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
+    let duration = read::duration(report, field)?;
+    if !(MIN_DURATION..=MAX_DURATION).contains(&duration) {
         report.invalid(field, "must be between 100ms and 24h");
     }
-    Some(time)
+    Some(duration)
 }
 
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

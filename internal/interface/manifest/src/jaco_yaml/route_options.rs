@@ -57,15 +57,17 @@ pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, option
         "max_5xx" => options.max_5xx_permille = permille(report, field),
         "compress" => options.compress = encodings(report, field),
         _ => {
-            let sides = members(report, field, &HEADERS, &[]);
-            options.request_headers = sides.get("request").map(|side| changes(report, side)).unwrap_or_default();
-            options.response_headers = sides.get("response").map(|side| changes(report, side)).unwrap_or_default();
+            let directions = fields_by_key(report, field, &HEADERS, &[]);
+            options.request_headers =
+                directions.get("request").map(|direction| header_changes(report, direction)).unwrap_or_default();
+            options.response_headers =
+                directions.get("response").map(|direction| header_changes(report, direction)).unwrap_or_default();
         }
     }
 }
 
 /// Returns the values of a mapping by key, and reports each key in `required` that is missing.
-fn members<'a>(
+fn fields_by_key<'a>(
     report: &mut Report<'_>,
     field: &Field<'a>,
     table: &'static Table,
@@ -100,7 +102,7 @@ fn allow(report: &mut Report<'_>, field: &Field<'_>) -> Vec<IpNet> {
 fn rate_limit(report: &mut Report<'_>, field: &Field<'_>) -> Option<RateLimit> {
     let keys = match field.scalar() {
         Some(_) => [("per_second", field.clone())].into(),
-        None => members(report, field, &RATE_LIMIT, &["per_second"]),
+        None => fields_by_key(report, field, &RATE_LIMIT, &["per_second"]),
     };
     let mut number = |key| u32::try_from(read::integer(report, keys.get(key)?, 1, 100_000)?).ok();
     let per_second = number("per_second")?;
@@ -140,7 +142,7 @@ pub(super) fn is_url_safe(text: &str) -> bool {
 }
 
 fn forward_auth(report: &mut Report<'_>, field: &Field<'_>) -> Option<ForwardAuth> {
-    let keys = members(report, field, &FORWARD_AUTH, &["service", "port"]);
+    let keys = fields_by_key(report, field, &FORWARD_AUTH, &["service", "port"]);
     let path = keys.get("path").and_then(|path| read::text(report, path)).unwrap_or_else(|| "/".to_owned());
     if !path.starts_with('/') || !is_url_safe(&path) {
         report.wrong_type(keys.get("path")?, "a path such as /verify");
@@ -157,7 +159,7 @@ fn forward_auth(report: &mut Report<'_>, field: &Field<'_>) -> Option<ForwardAut
 fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
     let keys = match field.scalar() {
         Some(_) => [("to", field.clone())].into(),
-        None => members(report, field, &REDIRECT, &["to"]),
+        None => fields_by_key(report, field, &REDIRECT, &["to"]),
     };
     let to = read::text(report, keys.get("to")?)?;
     let keep_path = keys.get("keep_path").and_then(|keep| read::boolean(report, keep)).unwrap_or(true);
@@ -192,10 +194,10 @@ fn encodings(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Encoding> {
     items.iter().filter_map(|(item, _)| read::variant(report, item, Encoding::ALL, Encoding::as_str)).collect()
 }
 
-fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>) -> HeaderChanges<V> {
-    let keys = members(report, field, &CHANGES, &[]);
-    let mut changes = HeaderChanges { set: BTreeMap::new(), remove: header_names(report, keys.get("remove")) };
-    let Some(set) = keys.get("set") else { return changes };
+fn header_changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>) -> HeaderChanges<V> {
+    let keys = fields_by_key(report, field, &CHANGES, &[]);
+    let mut header_changes = HeaderChanges { set: BTreeMap::new(), remove: header_names(report, keys.get("remove")) };
+    let Some(set) = keys.get("set") else { return header_changes };
     for (name, value) in read::string_map(report, set) {
         if value.len() > MAX_VALUE_BYTES || value.contains(char::is_control) {
             report.invalid(
@@ -208,12 +210,12 @@ fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>
                 format!("{HIDDEN} is how `jaco get deployment` masks a secret; replace it with the actual value"),
             );
         }
-        changes.set.insert(header_name(report, set, &name), value.into());
+        header_changes.set.insert(header_name(report, set, &name), value.into());
     }
-    if changes.set.len() > MAX_HEADERS {
+    if header_changes.set.len() > MAX_HEADERS {
         report.too_large(set, "headers", MAX_HEADERS);
     }
-    changes
+    header_changes
 }
 
 fn header_names(report: &mut Report<'_>, field: Option<&Field<'_>>) -> Vec<String> {

@@ -58,11 +58,11 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
     let mut tls = if acme { RouteTls::Auto } else { RouteTls::Off };
     let mut path = Some(String::new());
     let mut strip_path = false;
-    let mut given = Vec::new();
+    let mut present_keys = Vec::new();
     let mut options = RouteOptions::default();
     for (key, value) in report.supported_fields(field, &ROUTE) {
         if !value.is_null() {
-            given.push(key);
+            present_keys.push(key);
         }
         match key {
             "domain" => domain = read::text(report, &value).and_then(|text| self::domain(report, &value, &text)),
@@ -74,19 +74,19 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
             _ => route_options::read(report, key, &value, &mut options),
         }
     }
-    for needed in ["domain", "service", "port"] {
-        if !given.contains(&needed) {
-            report.invalid(field, format!("the route requires `{needed}`"));
+    for required in ["domain", "service", "port"] {
+        if !present_keys.contains(&required) {
+            report.invalid(field, format!("the route requires `{required}`"));
         }
     }
-    let needs_requests = given.iter().find(|key| !["domain", "service", "port", "tls", "allow"].contains(key));
-    if let (RouteTls::Passthrough, Some(key)) = (tls, needs_requests) {
+    let http_only_key = present_keys.iter().find(|key| !["domain", "service", "port", "tls", "allow"].contains(key));
+    if let (RouteTls::Passthrough, Some(key)) = (tls, http_only_key) {
         report.invalid(field, format!("with `tls: passthrough`, the ingress cannot inspect requests; remove `{key}`"));
     }
     let spec = RouteSpec { domain: domain?, path: path?, service: service?, port: port?, tls, strip_path, options };
-    let own_url = format!("{}://{}", if spec.tls == RouteTls::Off { "http" } else { "https" }, spec.domain);
+    let route_url = format!("{}://{}", if spec.tls == RouteTls::Off { "http" } else { "https" }, spec.domain);
     if spec.options.redirect.as_ref().is_some_and(|redirect| {
-        spec.path.is_empty() && redirect.to.trim_end_matches('/').eq_ignore_ascii_case(&own_url)
+        spec.path.is_empty() && redirect.to.trim_end_matches('/').eq_ignore_ascii_case(&route_url)
     }) {
         report.invalid(
             field,

@@ -104,7 +104,7 @@ fn templates(report: &mut Report<'_>, field: &Field<'_>) -> Vec<TemplateEntry> {
 
 fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
     let values = report.supported_fields(field, &TEMPLATE);
-    let is_given = |wanted: &str| values.iter().any(|(key, _)| *key == wanted);
+    let is_set = |name: &str| values.iter().any(|(key, _)| *key == name);
     let memory = values.iter().find(|(key, _)| *key == "memory").and_then(|(_, value)| read::size(report, value));
     let mut template = memory.map_or_else(SandboxTemplate::default, SandboxTemplate::with_memory);
     for (key, value) in &values {
@@ -124,12 +124,12 @@ fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
             _ => {}
         }
     }
-    if !is_given("ttl") {
+    if !is_set("ttl") {
         template.ttl_ms = template.ttl_ms.min(template.max_ttl_ms);
     }
     if let Some((keys, problem)) = problem(&template) {
-        let given = values.iter().find(|(key, _)| keys.contains(key));
-        report.invalid(given.map_or(field, |(_, value)| value), problem);
+        let invalid_entry = values.iter().find(|(key, _)| keys.contains(key));
+        report.invalid(invalid_entry.map_or(field, |(_, value)| value), problem);
     }
     template
 }

@@ -175,13 +175,13 @@ fn placement(
         }
         (mode, Some(_)) => {
             report.invalid(field, "`hosts` requires `placement: hosts`");
-            mode.and_then(without_hosts)
+            mode.and_then(simple_placement)
         }
-        (mode, None) => mode.and_then(without_hosts),
+        (mode, None) => mode.and_then(simple_placement),
     }
 }
 
-fn without_hosts(mode: &'static str) -> Option<Placement> {
+fn simple_placement(mode: &'static str) -> Option<Placement> {
     match mode {
         "spread" => Some(Placement::Spread),
         "pack" => Some(Placement::Pack),

@@ -100,23 +100,24 @@ pub(super) fn build_map(node: Node) -> Node {
 }
 
 /// Returns whether both values specify a driver and the drivers differ.
-pub(super) fn drivers_differ(base: &Node, over: &Node) -> bool {
+pub(super) fn drivers_differ(base: &Node, overlay: &Node) -> bool {
     let driver = |node: &Node| node.get("driver").and_then(Node::as_str).map(str::to_owned);
-    matches!((driver(base), driver(over)), (Some(base), Some(over)) if base != over)
+    matches!((driver(base), driver(overlay)), (Some(base), Some(overlay)) if base != overlay)
 }
 
 /// Merges address pools with the same subnet, and appends all others.
-pub(super) fn subnets(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
-    let (Some(_), Some(_)) = (base.as_list(), over.as_list()) else {
-        return super::general(base, over, path, diagnostics);
+pub(super) fn merge_subnets(base: Node, overlay: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
+    let (Some(_), Some(_)) = (base.as_list(), overlay.as_list()) else {
+        return super::merge_general(base, overlay, path, diagnostics);
     };
-    let (Value::List(mut result), Value::List(pools), at) = (base.value, over.value, base.at) else {
-        return Node::null(&over.at);
+    let (Value::List(mut result), Value::List(pools), at) = (base.value, overlay.value, base.at) else {
+        return Node::null(&overlay.at);
     };
     for pool in pools {
         let subnet = pool.get("subnet").and_then(Node::as_str).map(str::to_owned);
-        let same = |known: &Node| subnet.is_some() && known.get("subnet").and_then(Node::as_str) == subnet.as_deref();
-        match result.iter_mut().find(|known| same(known)) {
+        let has_same_subnet =
+            |candidate: &Node| subnet.is_some() && candidate.get("subnet").and_then(Node::as_str) == subnet.as_deref();
+        match result.iter_mut().find(|candidate| has_same_subnet(candidate)) {
             Some(existing) => {
                 let base = std::mem::replace(existing, Node::null(&pool.at));
                 path.push("[]".to_owned());

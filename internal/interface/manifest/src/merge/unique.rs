@@ -81,11 +81,11 @@ fn keep_last(items: Vec<Node>, key: Key) -> Vec<Node> {
     let mut result: Vec<Node> = Vec::with_capacity(items.len());
     for item in items {
         let first = entry_key(&item, key).and_then(|text| {
-            let known = index.get(&text).copied();
-            if known.is_none() {
+            let first_index = index.get(&text).copied();
+            if first_index.is_none() {
                 index.insert(text, result.len());
             }
-            known
+            first_index
         });
         match first.and_then(|index| result.get_mut(index)) {
             Some(earlier) => *earlier = item,
@@ -114,21 +114,21 @@ fn entry_key(item: &Node, key: Key) -> Option<String> {
         },
         Key::Mount => match item.as_str() {
             Some(text) => Some(mount_target(text)),
-            None => field("target").map(clean),
+            None => field("target").map(trim_trailing_slashes),
         },
         Key::Device => match item.as_str() {
             Some(text) => {
                 let mut parts = text.split(':');
                 let source = parts.next().unwrap_or_default();
-                Some(clean(parts.next().unwrap_or(source)))
+                Some(trim_trailing_slashes(parts.next().unwrap_or(source)))
             }
-            None => field("target").or_else(|| field("source")).map(clean),
+            None => field("target").or_else(|| field("source")).map(trim_trailing_slashes),
         },
         Key::File(directory) => {
-            let below = |name: &str| {
+            let absolute_path = |name: &str| {
                 if name.starts_with('/') { name.to_owned() } else { format!("{directory}/{name}") }
             };
-            item.as_str().or_else(|| field("target")).or_else(|| field("source")).map(below)
+            item.as_str().or_else(|| field("target")).or_else(|| field("source")).map(absolute_path)
         }
     }
 }
@@ -149,10 +149,10 @@ fn short_port(text: &str) -> String {
 
 /// Returns the target of `target`, `source:target` or `source:target:options`.
 fn mount_target(text: &str) -> String {
-    clean(text.split(':').nth(1).unwrap_or(text))
+    trim_trailing_slashes(text.split(':').nth(1).unwrap_or(text))
 }
 
-fn clean(path: &str) -> String {
+fn trim_trailing_slashes(path: &str) -> String {
     let trimmed = path.trim_end_matches('/');
     if trimmed.is_empty() { path.to_owned() } else { trimmed.to_owned() }
 }

@@ -62,7 +62,7 @@ enum VisitState {
 /// Checks for dependency cycles. A cycle is listed starting from the service at which the search entered it.
 fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut states: BTreeMap<&ServiceName, VisitState> = BTreeMap::new();
-    let mut found = 0;
+    let mut cycle_count = 0;
     for start in services.keys() {
         if states.contains_key(start) {
             continue;
@@ -79,8 +79,8 @@ fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithO
             };
             match states.get(target) {
                 Some(VisitState::Done) => {}
-                Some(VisitState::InProgress) if found < MAX_CYCLES => {
-                    found += 1;
+                Some(VisitState::InProgress) if cycle_count < MAX_CYCLES => {
+                    cycle_count += 1;
                     report_cycle(report, services, &path, current, target);
                 }
                 Some(VisitState::InProgress) => {}

@@ -11,18 +11,18 @@ use crate::reading::{keys, read};
 pub(crate) fn networks(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     if !matches!(field.node.value, crate::Value::Map(_)) {
         for (item, name) in read::texts(report, field, false) {
-            join(report, &item, &name, NetworkAttachment::default(), draft);
+            attach(report, &item, &name, NetworkAttachment::default(), draft);
         }
         return;
     }
     for entry in report.entries(field) {
         let child = field.child(entry);
         let attachment = attachment(report, &child);
-        join(report, &child, &entry.key, attachment, draft);
+        attach(report, &child, &entry.key, attachment, draft);
     }
 }
 
-fn join(report: &mut Report<'_>, field: &Field<'_>, name: &str, attachment: NetworkAttachment, draft: &mut Draft) {
+fn attach(report: &mut Report<'_>, field: &Field<'_>, name: &str, attachment: NetworkAttachment, draft: &mut Draft) {
     if let Some(name) = read::network_name(report, field, name) {
         draft.networks.push((name.clone(), field.position()));
         draft.container.networks.insert(name, attachment);
@@ -38,7 +38,7 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
             "gw_priority" => {
                 attachment.gw_priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default()
             }
-            "ipv4_address" => attachment.ipv4_address = super::ipam::parsed(report, &value, "an IPv4 address"),
+            "ipv4_address" => attachment.ipv4_address = super::ipam::parse_as(report, &value, "an IPv4 address"),
             _ => driver_options(report, &value, "networks.driver_opts"),
         }
     }
@@ -121,7 +121,7 @@ pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draf
         match ServiceName::new(service) {
             Ok(name) if !alias.is_empty() => {
                 add_implied(name.clone(), item.position(), &mut draft.depends_on);
-                draft.container.links.retain(|(_, taken)| taken != alias);
+                draft.container.links.retain(|(_, existing_alias)| existing_alias != alias);
                 draft.container.links.push((name, alias.to_owned()));
             }
             Ok(_) => report.invalid(&item, "must be `service` or `service:alias`"),
@@ -133,7 +133,7 @@ pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draf
 /// Parses `pid` or `ipc`.
 pub(crate) fn shared_namespace(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut Draft) {
     let Some(mode) = read::text(report, field) else { return };
-    let own: &[&str] = if key == "pid" { &["host"] } else { &["host", "private", "shareable", "none"] };
+    let allowed_modes: &[&str] = if key == "pid" { &["host"] } else { &["host", "private", "shareable", "none"] };
     if let Some(service) = mode.strip_prefix("service:") {
         match ServiceName::new(service) {
             Ok(name) => add_implied(name, field.position(), &mut draft.depends_on),
@@ -145,8 +145,8 @@ pub(crate) fn shared_namespace(report: &mut Report<'_>, key: &str, field: &Field
             field,
             "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",
         );
-    } else if !own.contains(&mode.as_str()) {
-        report.wrong_type(field, &format!("one of {}, service:<name>", own.join(", ")));
+    } else if !allowed_modes.contains(&mode.as_str()) {
+        report.wrong_type(field, &format!("one of {}, service:<name>", allowed_modes.join(", ")));
     }
     let slot = if key == "pid" { &mut draft.container.pid } else { &mut draft.container.ipc };
     *slot = Some(mode);

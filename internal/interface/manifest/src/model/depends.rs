@@ -11,12 +11,12 @@ use crate::reading::{keys, read};
 pub(crate) fn read(
     report: &mut Report<'_>,
     field: &Field<'_>,
-    into: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
+    dependencies: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
 ) {
     if !matches!(field.node.value, crate::Value::Map(_)) {
         for (item, name) in read::texts(report, field, false) {
             let started = Dependency::on(DependencyCondition::Started);
-            add(report, &item, &name, started, into);
+            add(report, &item, &name, started, dependencies);
         }
         return;
     }
@@ -30,7 +30,7 @@ pub(crate) fn read(
                 _ => dependency.required = read::boolean(report, &value).unwrap_or(true),
             }
         }
-        add(report, &child, &entry.key, dependency, into);
+        add(report, &child, &entry.key, dependency, dependencies);
     }
 }
 
@@ -55,11 +55,11 @@ fn add(
     field: &Field<'_>,
     name: &str,
     dependency: Dependency,
-    into: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
+    dependencies: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
 ) {
     match ServiceName::new(name) {
         Ok(name) => {
-            into.insert(name, (dependency, field.position()));
+            dependencies.insert(name, (dependency, field.position()));
         }
         Err(problem) => report.invalid(field, problem.to_string()),
     }
@@ -70,8 +70,8 @@ fn add(
 pub(crate) fn add_implied(
     name: ServiceName,
     position: FieldPosition,
-    into: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
+    dependencies: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
 ) {
     let started = Dependency::on(DependencyCondition::Started);
-    into.entry(name).or_insert((started, position));
+    dependencies.entry(name).or_insert((started, position));
 }

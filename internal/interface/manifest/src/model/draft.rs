@@ -21,7 +21,7 @@ pub(crate) struct Draft {
     /// `restart` or `deploy.restart_policy`, if set.
     pub(crate) restart: Option<super::lifecycle::Restart>,
     /// The host directories of short-syntax bind mounts, which may be created if they are missing.
-    pub(crate) paths_to_make: Vec<String>,
+    pub(crate) paths_to_create: Vec<String>,
     /// `deploy.placement`.
     pub(crate) node_rules: jaco_types::NodeRules,
     /// `deploy.update_config`.
@@ -39,7 +39,7 @@ pub(crate) struct Draft {
     /// The service's dependencies, each with its position.
     pub(crate) depends_on: BTreeMap<ServiceName, (Dependency, FieldPosition)>,
     /// Environment variables that contain an interpolated value. Their values are redacted in output.
-    pub(crate) hidden: BTreeSet<String>,
+    pub(crate) redacted_variables: BTreeSet<String>,
     /// `ports`.
     pub(crate) ports: Vec<Port>,
     /// `expose`, plus the `ports` entries that publish nothing. They are added to the container spec at the end.
@@ -71,7 +71,7 @@ impl Draft {
             replicas: None,
             global: false,
             restart: None,
-            paths_to_make: Vec::new(),
+            paths_to_create: Vec::new(),
             node_rules: Default::default(),
             update_config: Default::default(),
             rollback_config: Default::default(),
@@ -80,7 +80,7 @@ impl Draft {
             secrets: Vec::new(),
             pull_policy: PullPolicy::default(),
             depends_on: BTreeMap::new(),
-            hidden: BTreeSet::new(),
+            redacted_variables: BTreeSet::new(),
             ports: Vec::new(),
             exposed: Exposed::default(),
             volumes: Vec::new(),

@@ -19,10 +19,10 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
                 has_test = !value.is_unset();
                 check.test = test(report, &value);
             }
-            "interval" => check.interval = time(report, &value),
-            "timeout" => check.timeout = time(report, &value),
-            "start_period" => check.start_period = time(report, &value),
-            "start_interval" => check.start_interval = time(report, &value),
+            "interval" => check.interval = duration(report, &value),
+            "timeout" => check.timeout = duration(report, &value),
+            "start_period" => check.start_period = duration(report, &value),
+            "start_interval" => check.start_interval = duration(report, &value),
             "retries" => {
                 check.retries = read::integer(report, &value, 0, i64::from(u32::MAX)).and_then(|n| n.try_into().ok());
             }
@@ -39,13 +39,13 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
 }
 
 /// Parses a duration that Docker accepts: zero, or at least 1 ms.
-fn time(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
-    let time = read::duration(report, field)?;
-    if !time.is_zero() && time < Duration::from_millis(1) {
+fn duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
+    let duration = read::duration(report, field)?;
+    if !duration.is_zero() && duration < Duration::from_millis(1) {
         report.invalid(field, "must be at least 1ms");
         return None;
     }
-    Some(time)
+    Some(duration)
 }
 
 fn test(report: &mut Report<'_>, field: &Field<'_>) -> HealthTest {

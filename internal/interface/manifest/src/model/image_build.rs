@@ -23,7 +23,11 @@ pub(super) struct ParsedBuild {
 }
 
 /// Parses a build that runs on every apply. `declared_secrets` is the top-level `secrets` block.
-pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
+pub(super) fn read_required(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    declared_secrets: Option<&Node>,
+) -> ParsedBuild {
     let mut build = ParsedBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
     let settings = if field.scalar().is_some() {
         vec![("context", field.clone())]
@@ -56,7 +60,7 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
             "pull" => spec.pull = read::boolean(report, &value).unwrap_or_default(),
             "no_cache" => spec.no_cache = read::boolean(report, &value).unwrap_or_default(),
             "secrets" => {
-                for (id, key, source) in secrets(report, &value, declared) {
+                for (id, key, source) in secrets(report, &value, declared_secrets) {
                     spec.secrets.insert(id, source);
                     build.secrets.insert(format!("secrets.{key}"));
                 }
@@ -75,7 +79,11 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
 
 /// Parses the build of a service that also has `image`. The service can run without the build, so only unknown keys are
 /// rejected immediately; any other error is deferred until the image is built.
-pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ParsedBuild {
+pub(super) fn read_optional(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    declared_secrets: Option<&Node>,
+) -> ParsedBuild {
     let entries = if field.scalar().is_some() { &[] } else { report.entries(field) };
     for entry in entries.iter().filter(|entry| !entry.key.starts_with("x-") && keys::BUILD.find(&entry.key).is_none()) {
         report.unknown_key(&field.child(entry), &entry.key, keys::BUILD.names());
@@ -83,12 +91,12 @@ pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     let text = "a service with `image` is built only with `jaco apply --build` or `pull_policy: build`";
     report.note("build.with_image", field, text);
     let mut problems = Diagnostics::default();
-    let mut build = required(&mut Report::new(&mut problems), field, declared);
+    let mut build = read_required(&mut Report::new(&mut problems), field, declared_secrets);
     build.spec.is_optional = true;
     // Omit the position, which differs between the user's file and the YAML that the daemon receives.
-    let first = problems.iter().find(|problem| problem.severity == Severity::Error);
+    let first_error = problems.iter().find(|problem| problem.severity == Severity::Error);
     build.spec.deferred_error =
-        first.map(|problem| crate::Diagnostic { at: None, ..problem.clone() }.to_user_error().message);
+        first_error.map(|problem| crate::Diagnostic { at: None, ..problem.clone() }.to_user_error().message);
     build
 }
 
@@ -186,19 +194,23 @@ fn network(report: &mut Report<'_>, field: &Field<'_>) -> BuildNetwork {
 }
 
 /// Returns each secret's ID in the Dockerfile, its top-level key, and the source of its value.
-fn secrets(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> Vec<(String, String, SecretSource)> {
+fn secrets(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    declared_secrets: Option<&Node>,
+) -> Vec<(String, String, SecretSource)> {
     let items = report.items(field);
     if items.len() > MAX_SECRETS {
         report.too_large(field, "secrets", MAX_SECRETS);
         return Vec::new();
     }
-    items.iter().filter_map(|item| secret(report, item, declared)).collect()
+    items.iter().filter_map(|item| secret(report, item, declared_secrets)).collect()
 }
 
 fn secret(
     report: &mut Report<'_>,
     field: &Field<'_>,
-    declared: Option<&Node>,
+    declared_secrets: Option<&Node>,
 ) -> Option<(String, String, SecretSource)> {
     let settings = if field.scalar().is_some() {
         vec![("source", field.clone())]
@@ -225,7 +237,7 @@ fn secret(
     if !id.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c)) {
         report.invalid(field, "a build secret ID may contain only letters, digits, `_`, `.`, `-` and `/`");
     }
-    let Some(declaration) = declared.and_then(|secrets| secrets.get(&key)) else {
+    let Some(declaration) = declared_secrets.and_then(|secrets| secrets.get(&key)) else {
         report.invalid(field, format!("`secrets.{key}` is not declared at the top level"));
         return None;
     };

@@ -59,15 +59,15 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
     if !keys.is_empty() && !keys.contains_key("subnet") {
         report.invalid(field, "`gateway` and `ip_range` require `subnet`");
     }
-    let IpNet::V4(subnet) = parsed::<IpNet>(report, keys.get("subnet")?, "a subnet such as 172.28.0.0/24")?.trunc()
+    let IpNet::V4(subnet) = parse_as::<IpNet>(report, keys.get("subnet")?, "a subnet such as 172.28.0.0/24")?.trunc()
     else {
         report.note("network.ipam.ipv6", field, "an IPv6 subnet has no effect, because containers use only IPv4");
         return None;
     };
     let gateway =
-        keys.get("gateway").and_then(|value| parsed(report, value, "an IPv4 address")).unwrap_or(first_host(subnet));
+        keys.get("gateway").and_then(|value| parse_as(report, value, "an IPv4 address")).unwrap_or(first_host(subnet));
     let ip_range =
-        keys.get("ip_range").and_then(|value| parsed(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
+        keys.get("ip_range").and_then(|value| parse_as(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
     if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > MAX_PREFIX_LEN {
         let text = format!(
             "subnet {subnet} is not private or is too small; use a /30 or larger subnet of 10.0.0.0/8, \
@@ -91,7 +91,7 @@ pub(super) fn check_addresses(
     report: &mut Report<'_>,
     draft: &Draft,
     networks: &BTreeMap<NetworkName, NetworkSpec>,
-    taken: &mut BTreeSet<Ipv4Addr>,
+    used_addresses: &mut BTreeSet<Ipv4Addr>,
 ) {
     for (key, position) in &draft.networks {
         let Some(address) = draft.container.networks.get(key).and_then(|network| network.ipv4_address) else {
@@ -105,7 +105,7 @@ pub(super) fn check_addresses(
             Some(fixed) if !is_host_of(fixed.subnet, address) => {
                 format!("{address} is not a host address in subnet {}", fixed.subnet)
             }
-            Some(fixed) if fixed.gateway == address || !taken.insert(address) => {
+            Some(fixed) if fixed.gateway == address || !used_addresses.insert(address) => {
                 format!("{address} is already used by the gateway or another service")
             }
             Some(_) => continue,
@@ -119,6 +119,6 @@ fn is_host_of(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
 }
 
 /// Parses a string as `T`. `expected` describes the expected value in the error message.
-pub(super) fn parsed<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, expected: &str) -> Option<T> {
+pub(super) fn parse_as<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, expected: &str) -> Option<T> {
     read::text(report, field)?.parse().map_err(|_| report.wrong_type(field, expected)).ok()
 }

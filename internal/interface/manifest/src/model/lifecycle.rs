@@ -17,8 +17,8 @@ fn attempts(count: u32) -> Option<u32> {
 
 pub(super) fn restart(report: &mut Report<'_>, field: &Field<'_>) -> Restart {
     let text = read::text(report, field).unwrap_or_default();
-    let counted = text.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
-    let mode = match (text.as_str(), counted) {
+    let retry_count = text.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
+    let mode = match (text.as_str(), retry_count) {
         ("" | "always" | "unless-stopped", _) => RestartMode::Always,
         ("no" | "false", _) => RestartMode::No,
         ("on-failure", _) | (_, Some(_)) => RestartMode::OnFailure,
@@ -27,7 +27,7 @@ pub(super) fn restart(report: &mut Report<'_>, field: &Field<'_>) -> Restart {
             RestartMode::Always
         }
     };
-    (mode, RestartLimits { max_attempts: counted.and_then(attempts), ..RestartLimits::default() })
+    (mode, RestartLimits { max_attempts: retry_count.and_then(attempts), ..RestartLimits::default() })
 }
 
 pub(super) fn restart_policy(report: &mut Report<'_>, field: &Field<'_>) -> Restart {

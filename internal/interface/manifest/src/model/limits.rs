@@ -21,7 +21,7 @@ pub(crate) struct Limits {
     shares: Positioned<u64>,
     cpuset: Positioned<String>,
     /// `deploy.resources`.
-    modern: Option<Resources>,
+    deploy_resources: Option<Resources>,
 }
 
 /// Parses one of the legacy keys.
@@ -43,9 +43,10 @@ pub(crate) fn read_legacy(report: &mut Report<'_>, key: &str, field: &Field<'_>,
 pub(crate) fn read_limits(report: &mut Report<'_>, field: &Field<'_>, limits: &mut Limits) {
     for (key, value) in report.supported_fields(field, &keys::LIMITS) {
         match key {
-            "cpus" => limits.set(read::cpus(report, &value).filter(|n| *n > 0), |all| &mut all.nano_cpus),
-            "memory" => limits.set(read::size(report, &value).filter(|n| *n > 0), |all| &mut all.memory),
-            _ => limits.set(read::integer(report, &value, -1, i64::MAX).filter(|n| *n != 0), |all| &mut all.pids),
+            "cpus" => limits.set(read::cpus(report, &value).filter(|n| *n > 0), |resources| &mut resources.nano_cpus),
+            "memory" => limits.set(read::size(report, &value).filter(|n| *n > 0), |resources| &mut resources.memory),
+            _ => limits
+                .set(read::integer(report, &value, -1, i64::MAX).filter(|n| *n != 0), |resources| &mut resources.pids),
         }
     }
 }
@@ -53,9 +54,9 @@ pub(crate) fn read_limits(report: &mut Report<'_>, field: &Field<'_>, limits: &m
 /// Parses a CPU or memory reservation.
 pub(crate) fn read_reservation(report: &mut Report<'_>, key: &str, field: &Field<'_>, limits: &mut Limits) {
     if key == "cpus" {
-        limits.set(read::cpus(report, field).filter(|n| *n > 0), |all| &mut all.reserved_nano_cpus);
+        limits.set(read::cpus(report, field).filter(|n| *n > 0), |resources| &mut resources.reserved_nano_cpus);
     } else {
-        limits.set(read::size(report, field).filter(|n| *n > 0), |all| &mut all.memory_reservation);
+        limits.set(read::size(report, field).filter(|n| *n > 0), |resources| &mut resources.memory_reservation);
     }
 }
 
@@ -63,13 +64,13 @@ impl Limits {
     /// Sets a value from `deploy.resources`. A key without a value does not override the legacy keys.
     fn set<T>(&mut self, value: Option<T>, field: impl FnOnce(&mut Resources) -> &mut Option<T>) {
         if value.is_some() {
-            *field(self.modern.get_or_insert_default()) = value;
+            *field(self.deploy_resources.get_or_insert_default()) = value;
         }
     }
 
     /// Chooses between `deploy.resources` and the legacy keys, and stores the effective limits in `resources`.
     pub(crate) fn resolve(self, report: &mut Report<'_>, resources: &mut Resources) {
-        let Some(modern) = self.modern else {
+        let Some(deploy_resources) = self.deploy_resources else {
             resources.nano_cpus = self.cpus.map(|(n, _)| n);
             resources.memory = self.memory.map(|(n, _)| n);
             resources.memory_reservation = self.reservation.map(|(n, _)| n);
@@ -78,37 +79,37 @@ impl Limits {
             resources.cpuset = self.cpuset.map(|(text, _)| text);
             return;
         };
-        compare_legacy(report, self.cpus.as_ref(), modern.nano_cpus.as_ref(), "cpus", "limits.cpus");
-        compare_legacy(report, self.memory.as_ref(), modern.memory.as_ref(), "mem_limit", "limits.memory");
+        compare_legacy(report, self.cpus.as_ref(), deploy_resources.nano_cpus.as_ref(), "cpus", "limits.cpus");
+        compare_legacy(report, self.memory.as_ref(), deploy_resources.memory.as_ref(), "mem_limit", "limits.memory");
         compare_legacy(
             report,
             self.reservation.as_ref(),
-            modern.memory_reservation.as_ref(),
+            deploy_resources.memory_reservation.as_ref(),
             "mem_reservation",
             "reservations.memory",
         );
-        compare_legacy(report, self.pids.as_ref(), modern.pids.as_ref(), "pids_limit", "limits.pids");
+        compare_legacy(report, self.pids.as_ref(), deploy_resources.pids.as_ref(), "pids_limit", "limits.pids");
         compare_legacy(report, self.shares.as_ref(), None, "cpu_shares", "limits.cpus");
         compare_legacy(report, self.cpuset.as_ref(), None, "cpuset", "limits.cpus");
-        resources.nano_cpus = modern.nano_cpus;
-        resources.reserved_nano_cpus = modern.reserved_nano_cpus;
-        resources.memory = modern.memory;
-        resources.memory_reservation = modern.memory_reservation;
-        resources.pids = modern.pids;
+        resources.nano_cpus = deploy_resources.nano_cpus;
+        resources.reserved_nano_cpus = deploy_resources.reserved_nano_cpus;
+        resources.memory = deploy_resources.memory;
+        resources.memory_reservation = deploy_resources.memory_reservation;
+        resources.pids = deploy_resources.pids;
     }
 }
 
 /// Reports a legacy key whose limit differs from `deploy.resources` or is missing there.
 fn compare_legacy<T: PartialEq>(
     report: &mut Report<'_>,
-    old: Option<&(T, FieldPosition)>,
-    modern: Option<&T>,
+    legacy: Option<&(T, FieldPosition)>,
+    deploy_resources: Option<&T>,
     key: &str,
     path: &str,
 ) {
-    let Some((old, position)) = old else { return };
-    match modern {
-        Some(modern) if modern == old => {}
+    let Some((legacy, position)) = legacy else { return };
+    match deploy_resources {
+        Some(deploy_resources) if deploy_resources == legacy => {}
         Some(_) => report.reject(
             "limits.conflict",
             position,

@@ -18,7 +18,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
         let mount = match item.scalar() {
             Some(_) if item.is_null() => continue,
             Some(scalar) => short_syntax(report, &item, &scalar.text),
-            None => long(report, &item),
+            None => long_syntax(report, &item),
         };
         let Some(mut mount) = mount else { continue };
         if let Mount::Bind { source, read_only, .. } = &mut mount
@@ -29,7 +29,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
             *read_only = true;
         }
         if let (Mount::Bind { source, .. }, Some(_)) = (&mount, item.scalar()) {
-            draft.paths_to_make.extend(may_be_created(source).then(|| source.clone()));
+            draft.paths_to_create.extend(may_be_created(source).then(|| source.clone()));
         }
         if let Mount::Volume { source, .. } = &mount {
             draft.volumes.push((source.clone(), item.position()));
@@ -70,11 +70,11 @@ fn short_syntax(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Optio
         report.invalid(field, "the source or target is empty; check for an unset variable");
         return None;
     }
-    if !read::container_path(report, field, target) {
+    if !read::check_container_path(report, field, target) {
         return None;
     }
     let options = Options::parse(report, field, options);
-    let target = clean(target);
+    let target = normalize_path(target);
     let Some(source) = source else {
         return Some(Mount::Anonymous { target, read_only: options.read_only });
     };
@@ -143,7 +143,7 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
         report.invalid(field, "the host path must not contain `..`");
         return None;
     }
-    let path = clean(source);
+    let path = normalize_path(source);
     if path.ends_with("/docker.sock") || path == "/var/lib/docker" || path.starts_with("/var/lib/docker/") {
         report.warn(
             "bind.docker",
@@ -156,7 +156,7 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
 }
 
 /// Removes duplicate slashes, trailing slashes and `.` components from a path.
-pub(super) fn clean(path: &str) -> String {
+pub(super) fn normalize_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     format!("/{}", parts.join("/"))
 }
@@ -188,49 +188,51 @@ struct LongSyntax {
     mode: Option<u32>,
 }
 
-fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
-    let mut long = LongSyntax::default();
+fn long_syntax(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
+    let mut long_syntax = LongSyntax::default();
     let mut blocks = Vec::new();
     for (key, value) in report.supported_fields(field, &keys::MOUNT) {
         if matches!(key, "bind" | "volume" | "tmpfs" | "image") && !value.is_unset() {
             blocks.push((key, value.clone()));
         }
         match key {
-            "type" => long.kind = read::word(report, &value, &["bind", "volume", "tmpfs", "npipe", "cluster", "image"]),
-            "source" => long.source = read::text(report, &value),
-            "target" => long.target = read::text(report, &value),
-            "read_only" => long.read_only = read::boolean(report, &value).unwrap_or_default(),
-            "bind" => long_bind(report, &value, &mut long),
-            "volume" => long_volume(report, &value, &mut long),
-            "tmpfs" => long_tmpfs(report, &value, &mut long),
+            "type" => {
+                long_syntax.kind = read::word(report, &value, &["bind", "volume", "tmpfs", "npipe", "cluster", "image"])
+            }
+            "source" => long_syntax.source = read::text(report, &value),
+            "target" => long_syntax.target = read::text(report, &value),
+            "read_only" => long_syntax.read_only = read::boolean(report, &value).unwrap_or_default(),
+            "bind" => long_bind(report, &value, &mut long_syntax),
+            "volume" => long_volume(report, &value, &mut long_syntax),
+            "tmpfs" => long_tmpfs(report, &value, &mut long_syntax),
             // `image:` applies to `type: image`, which is rejected below.
             _ => {}
         }
     }
     // As in Docker Compose, options for a different mount type have no effect.
-    let kind = long.kind.unwrap_or_default();
-    for (key, value) in blocks.iter().filter(|(key, _)| long.kind.is_some() && *key != kind) {
+    let kind = long_syntax.kind.unwrap_or_default();
+    for (key, value) in blocks.iter().filter(|(key, _)| long_syntax.kind.is_some() && *key != kind) {
         let message = format!("`{key}` has no effect on a mount of type {kind}; remove it or change the type");
         report.warn("volumes.other_type", value, message);
     }
-    let anonymous = kind == "volume" && long.source.is_none();
-    if kind == "tmpfs" && long.source.is_some() {
+    let anonymous = kind == "volume" && long_syntax.source.is_none();
+    if kind == "tmpfs" && long_syntax.source.is_some() {
         report.warn("volumes.other_type", field, "`source` has no effect on a mount of type tmpfs; remove it");
-    } else if anonymous && long.subpath.is_some() {
+    } else if anonymous && long_syntax.subpath.is_some() {
         report.warn(
             "volumes.other_type",
             field,
             "`subpath` has no effect without a `source`, because an anonymous volume is empty",
         );
     }
-    long_mount(report, field, long)
+    long_mount(report, field, long_syntax)
 }
 
-fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long_syntax: &mut LongSyntax) {
     for (key, value) in report.supported_fields(field, &keys::MOUNT_BIND) {
         match key {
-            "create_host_path" => long.create_host_path = read::boolean(report, &value).unwrap_or_default(),
-            "propagation" => long.propagation = read::word(report, &value, &PROPAGATIONS).map(str::to_owned),
+            "create_host_path" => long_syntax.create_host_path = read::boolean(report, &value).unwrap_or_default(),
+            "propagation" => long_syntax.propagation = read::word(report, &value, &PROPAGATIONS).map(str::to_owned),
             _ => {
                 let recursive = read::word(report, &value, &["enabled", "disabled", "writable", "readonly"]);
                 if recursive.is_some_and(|word| word != "enabled") {
@@ -241,23 +243,24 @@ fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) 
     }
 }
 
-fn long_volume(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+fn long_volume(report: &mut Report<'_>, field: &Field<'_>, long_syntax: &mut LongSyntax) {
     for (key, value) in report.supported_fields(field, &keys::MOUNT_VOLUME) {
         match key {
-            "nocopy" => long.nocopy = read::boolean(report, &value).unwrap_or_default(),
-            _ => long.subpath = read::text(report, &value),
+            "nocopy" => long_syntax.nocopy = read::boolean(report, &value).unwrap_or_default(),
+            _ => long_syntax.subpath = read::text(report, &value),
         }
     }
 }
 
-fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax) {
+fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long_syntax: &mut LongSyntax) {
     for (key, value) in report.supported_fields(field, &keys::MOUNT_TMPFS) {
         match key {
-            "size" => long.size = read::size(report, &value),
+            "size" => long_syntax.size = read::size(report, &value),
             _ => {
                 let digits = read::text(report, &value);
-                long.mode = digits.as_deref().and_then(|d| u32::from_str_radix(d.trim_start_matches("0o"), 8).ok());
-                if digits.is_some() && long.mode.is_none_or(|mode| mode > 0o7777) {
+                long_syntax.mode =
+                    digits.as_deref().and_then(|d| u32::from_str_radix(d.trim_start_matches("0o"), 8).ok());
+                if digits.is_some() && long_syntax.mode.is_none_or(|mode| mode > 0o7777) {
                     report.wrong_type(&value, "octal permission bits such as 1777");
                 }
             }
@@ -265,8 +268,8 @@ fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut LongSyntax)
     }
 }
 
-fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: LongSyntax) -> Option<Mount> {
-    let Some(kind) = long.kind else {
+fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long_syntax: LongSyntax) -> Option<Mount> {
+    let Some(kind) = long_syntax.kind else {
         report.invalid(field, "`type` is missing or invalid; use bind, volume or tmpfs");
         return None;
     };
@@ -278,19 +281,21 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: LongSyntax) -> O
         );
         return None;
     }
-    let Some(target) = long.target.filter(|target| read::container_path(report, field, target)) else {
+    let Some(target) = long_syntax.target.filter(|target| read::check_container_path(report, field, target)) else {
         report.invalid(field, "`target` is missing or invalid");
         return None;
     };
-    let target = clean(&target);
-    let read_only = long.read_only;
-    match (kind, long.source) {
-        ("tmpfs", _) => Some(Mount::Tmpfs(TmpfsMount { target, size: long.size, mode: long.mode, read_only })),
+    let target = normalize_path(&target);
+    let read_only = long_syntax.read_only;
+    match (kind, long_syntax.source) {
+        ("tmpfs", _) => {
+            Some(Mount::Tmpfs(TmpfsMount { target, size: long_syntax.size, mode: long_syntax.mode, read_only }))
+        }
         ("bind", Some(source)) if !source.starts_with('/') => Some(project_mount(&source, target, read_only)),
         ("bind", Some(source)) => {
             let source = bind_source(report, field, &source)?;
-            let create_host_path = long.create_host_path;
-            let propagation = long.propagation;
+            let create_host_path = long_syntax.create_host_path;
+            let propagation = long_syntax.propagation;
             Some(Mount::Bind { source, target, read_only, create_host_path, propagation })
         }
         ("bind", None) => {
@@ -299,7 +304,7 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: LongSyntax) -> O
         }
         (_, Some(source)) => {
             let source = volume_name(report, field, &source)?;
-            Some(Mount::Volume { source, target, read_only, nocopy: long.nocopy, subpath: long.subpath })
+            Some(Mount::Volume { source, target, read_only, nocopy: long_syntax.nocopy, subpath: long_syntax.subpath })
         }
         (_, None) => Some(Mount::Anonymous { target, read_only }),
     }
@@ -309,14 +314,14 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: LongSyntax) -> O
 pub(crate) fn read_tmpfs(report: &mut Report<'_>, field: &Field<'_>, tmpfs: &mut BTreeMap<String, String>) {
     for (item, text) in read::texts(report, field, true) {
         let (path, options) = text.split_once(':').unwrap_or((&text, ""));
-        if read::container_path(report, &item, path) {
-            tmpfs.insert(clean(path), options.to_owned());
+        if read::check_container_path(report, &item, path) {
+            tmpfs.insert(normalize_path(path), options.to_owned());
         }
     }
 }
 
 /// Parses `volumes_from` entries of the form `service[:ro|:rw]`. Each also adds a dependency on that service.
-pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
+pub(crate) fn read_volumes_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     for (item, text) in read::texts(report, field, false) {
         if text.starts_with("container:") {
             report.reject(

@@ -30,12 +30,13 @@ pub(crate) struct Exposed(Vec<(Protocol, RangeInclusive<u16>)>);
 
 impl Exposed {
     fn add(&mut self, protocol: Protocol, range: RangeInclusive<u16>) {
-        let overlaps = |(known_protocol, known): &(Protocol, RangeInclusive<u16>)| {
-            *known_protocol == protocol && range.start() <= known.end() && known.start() <= range.end()
+        let overlaps = |(existing_protocol, existing): &(Protocol, RangeInclusive<u16>)| {
+            *existing_protocol == protocol && range.start() <= existing.end() && existing.start() <= range.end()
         };
-        let overlapping = self.0.iter().filter(|entry| overlaps(entry)).map(|(_, known)| known);
-        let union = overlapping
-            .fold(range.clone(), |union, known| *union.start().min(known.start())..=*union.end().max(known.end()));
+        let overlapping = self.0.iter().filter(|entry| overlaps(entry)).map(|(_, existing)| existing);
+        let union = overlapping.fold(range.clone(), |union, existing| {
+            *union.start().min(existing.start())..=*union.end().max(existing.end())
+        });
         // The union replaces the first overlapping range, and the others are removed.
         let mut has_first = false;
         self.0.retain(|entry| !overlaps(entry) || !std::mem::replace(&mut has_first, true));
@@ -136,12 +137,12 @@ fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: 
         );
         return;
     }
-    if !report.take_ports(item, host_count) {
+    if !report.reserve_ports(item, host_count) {
         return;
     }
     for (host, target) in host.clone().zip(entry.target.clone()) {
-        let same = |p: &Port| p.protocol == entry.protocol && p.host == host && p.target == target;
-        if !ports.iter().any(same) {
+        let is_duplicate = |p: &Port| p.protocol == entry.protocol && p.host == host && p.target == target;
+        if !ports.iter().any(is_duplicate) {
             ports.push(Port { protocol: entry.protocol, host, target, position: item.position() });
         }
     }
@@ -165,20 +166,20 @@ pub(crate) fn read_expose(report: &mut Report<'_>, field: &Field<'_>, expose: &m
 /// Parses the short syntax: `[[address:][host[-host]]:]container[-container][/protocol]`.
 fn short_syntax(text: &str) -> Result<PortEntry, String> {
     let (text, protocol) = split_protocol(text.trim())?;
-    let (before, target) = match text.rsplit_once(':') {
-        Some((before, target)) => (Some(before), target),
+    let (host_part, target) = match text.rsplit_once(':') {
+        Some((host_part, target)) => (Some(host_part), target),
         None => (None, text),
     };
     let target = range(target)?;
-    let Some(before) = before else {
+    let Some(host_part) = host_part else {
         return Ok(PortEntry { address: String::new(), host: None, target, protocol });
     };
-    let (address, host) = match before.strip_prefix('[') {
+    let (address, host) = match host_part.strip_prefix('[') {
         Some(bracketed) => {
             let (address, rest) = bracketed.split_once(']').ok_or("missing `]` after the IP address")?;
             (address, rest.strip_prefix(':').ok_or("missing `:` after the bracketed IP address")?)
         }
-        None => before.rsplit_once(':').unwrap_or(("", before)),
+        None => host_part.rsplit_once(':').unwrap_or(("", host_part)),
     };
     if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
         return Err(format!("{:?} is not a valid IP address", shorten(address)));
@@ -199,7 +200,7 @@ fn long_syntax(report: &mut Report<'_>, field: &Field<'_>) -> Option<PortEntry> 
             // A value of 0 is equivalent to omitting `published`.
             "published" if text == "0" => None,
             "published" => range(&text).map(|range| host = Some(range)).err(),
-            "protocol" => parse_protocol(&text).map(|given| protocol = given).err(),
+            "protocol" => parse_protocol(&text).map(|parsed_protocol| protocol = parsed_protocol).err(),
             "host_ip" if text.parse::<std::net::IpAddr>().is_err() => Some("must be a valid IP address".to_owned()),
             "host_ip" => {
                 address = text;

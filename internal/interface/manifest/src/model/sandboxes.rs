@@ -31,10 +31,13 @@ pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut 
         }
         service.sandbox = Some(Box::new(entry.settings.clone()));
     }
-    let Some(own) = &jaco.sandbox_route else { return };
-    let is_below = |domain: &str| domain.split_once('.').map(|(_, rest)| rest) == own.spec.domain.wildcard_base();
-    if let Some(route) = jaco.routes.iter().find(|route| is_below(route.spec.domain.as_str())) {
-        report
-            .invalid(&route.position, format!("{} is reserved for sandboxes; use a different domain", own.spec.domain));
+    let Some(sandbox_route) = &jaco.sandbox_route else { return };
+    let is_sandbox_subdomain =
+        |domain: &str| domain.split_once('.').map(|(_, rest)| rest) == sandbox_route.spec.domain.wildcard_base();
+    if let Some(route) = jaco.routes.iter().find(|route| is_sandbox_subdomain(route.spec.domain.as_str())) {
+        report.invalid(
+            &route.position,
+            format!("{} is reserved for sandboxes; use a different domain", sandbox_route.spec.domain),
+        );
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn complete(
         problems.into_iter().flatten().for_each(|problem| report.invalid(&*position, problem));
         let is_start_first =
             [service.update_config.order, service.rollback_config.order].contains(&Some(ReplaceOrder::StartFirst));
-        if is_start_first && let Some(reason) = service.overlap_obstacle() {
+        if is_start_first && let Some(reason) = service.start_first_blocker() {
             report.warn(
                 "order.start_first",
                 &*position,
@@ -52,7 +52,7 @@ pub(super) fn complete(
 }
 
 fn first_problem<const N: usize>(rules: [(bool, &'static str); N]) -> Option<&'static str> {
-    rules.into_iter().find_map(|(is_broken, text)| is_broken.then_some(text))
+    rules.into_iter().find_map(|(is_violated, text)| is_violated.then_some(text))
 }
 
 fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services: &mut Services) {
@@ -68,12 +68,12 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
     let shares_with_service = !container.volumes_from.is_empty()
         || matches!(container.network_mode, NetworkMode::Service(_))
         || [&container.ipc, &container.pid].into_iter().flatten().any(|mode| mode.starts_with("service:"));
-    let is_taken =
-        services.get(&entry.name).is_some_and(|(taken, _)| taken.job.is_some() || entry.spec.copy_of.is_some());
+    let is_name_used =
+        services.get(&entry.name).is_some_and(|(existing, _)| existing.job.is_some() || entry.spec.copy_of.is_some());
     let receives_traffic = jaco.routes.iter().any(|route| route.spec.service == entry.name)
         || (entry.spec.copy_of.is_none() && !service.ports.is_empty());
     match first_problem([
-        (is_taken, "another job or a service already uses this name; choose a different job name"),
+        (is_name_used, "another job or a service already uses this name; choose a different job name"),
         (
             receives_traffic,
             "a job cannot have routes or published ports; to run a command with the settings of a service, set \
@@ -109,10 +109,11 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
 /// Validates dependencies on jobs. The rollout of a changed service always waits for the `pre_deploy` jobs, so
 /// `depends_on` only determines the order in which those jobs run.
 fn check_job_dependencies(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
-    let awaited: Vec<&JobEntry> = jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
-    service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
+    let job_dependencies: Vec<&JobEntry> =
+        jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
+    service.depends_on.retain(|name, _| service.job.is_some() || !job_dependencies.iter().any(|job| job.name == *name));
     first_problem([(
-        awaited.iter().any(|job| !job.spec.pre_deploy),
+        job_dependencies.iter().any(|job| !job.spec.pre_deploy),
         "`depends_on` can refer to a job only if that job has `pre_deploy`",
     )])
 }
@@ -180,30 +181,44 @@ fn find_templates(
     service: &mut ServiceSpec,
     volumes: &BTreeMap<VolumeName, VolumeSpec>,
 ) -> Option<&'static str> {
-    let kinds = |text: &str| Placeholder::find(text).map(|(_, placeholder)| placeholder).collect::<Vec<_>>();
+    let find_placeholders =
+        |text: &str| Placeholder::find(text).map(|(_, placeholder)| placeholder).collect::<Vec<_>>();
     let container = &mut service.container;
-    let in_names: Vec<Placeholder> =
-        container.volumes().filter_map(|key| volumes.get(key)?.literal_name.as_deref()).flat_map(kinds).collect();
-    let all: Vec<Placeholder> =
-        container.template_texts().flat_map(|text| kinds(text)).chain(in_names.clone()).collect();
+    let volume_name_placeholders: Vec<Placeholder> = container
+        .volumes()
+        .filter_map(|key| volumes.get(key)?.literal_name.as_deref())
+        .flat_map(find_placeholders)
+        .collect();
+    let placeholders: Vec<Placeholder> = container
+        .template_texts()
+        .flat_map(|text| find_placeholders(text))
+        .chain(volume_name_placeholders.clone())
+        .collect();
     let paths = container.mounts.iter().filter_map(|mount| match mount {
         Mount::Bind { source, .. } => Some(source),
         Mount::Volume { subpath, .. } => subpath.as_ref(),
         Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
     });
-    let in_paths: Vec<Placeholder> =
-        paths.chain(&container.hostname).flat_map(|text| kinds(text)).chain(in_names).collect();
-    let lists_peers = all.contains(&Placeholder::Peers);
-    service.templates = (!all.is_empty()).then_some(if lists_peers { Templates::Peers } else { Templates::Identity });
+    let path_placeholders: Vec<Placeholder> = paths
+        .chain(&container.hostname)
+        .flat_map(|text| find_placeholders(text))
+        .chain(volume_name_placeholders)
+        .collect();
+    let lists_peers = placeholders.contains(&Placeholder::Peers);
+    service.templates =
+        (!placeholders.is_empty()).then_some(if lists_peers { Templates::Peers } else { Templates::Identity });
     first_problem([
-        (all.len() > Templates::MAX_PLACEHOLDERS, "a service can have at most 128 placeholders such as `.Replica.ID`"),
+        (
+            placeholders.len() > Templates::MAX_PLACEHOLDERS,
+            "a service can have at most 128 placeholders such as `.Replica.ID`",
+        ),
         // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
         (
-            in_paths.contains(&Placeholder::Peers),
+            path_placeholders.contains(&Placeholder::Peers),
             "`.Replica.Peers` cannot be used in a path, a hostname or a volume name",
         ),
         (
-            !all.is_empty() && name.as_str().trim_matches('.').is_empty(),
+            !placeholders.is_empty() && name.as_str().trim_matches('.').is_empty(),
             "the name of a service with placeholders must not consist only of dots",
         ),
         (

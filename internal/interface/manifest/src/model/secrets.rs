@@ -6,7 +6,7 @@ use jaco_types::secret::SecretText;
 use jaco_types::{SECRETS_DIRECTORY, SecretMount, SecretName, SecretSource, SecretSpec};
 
 use super::draft::Draft;
-use super::mounts::clean;
+use super::mounts::normalize_path;
 use crate::reading::report::{Field, FieldPosition, Report};
 use crate::reading::{keys, read};
 
@@ -49,7 +49,7 @@ fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<Se
         return None;
     };
     let target = target.unwrap_or_else(|| source.clone());
-    let target = clean(&if section == "secrets" && !target.starts_with('/') {
+    let target = normalize_path(&if section == "secrets" && !target.starts_with('/') {
         format!("{SECRETS_DIRECTORY}/{target}")
     } else {
         target
@@ -86,7 +86,7 @@ pub(super) fn declared(
     for (section, field) in sections {
         let table = if *section == "secrets" { &keys::SECRET } else { &keys::CONFIG };
         let entries = report.entries(field);
-        let before = specs.len();
+        let previous_count = specs.len();
         for entry in entries {
             let key = format!("{section}.{}", entry.key);
             let child = field.child(entry);
@@ -96,7 +96,7 @@ pub(super) fn declared(
             }
         }
         let is_used_by_build = entries.iter().any(|entry| build_secrets.contains(&format!("{section}.{}", entry.key)));
-        if !entries.is_empty() && specs.len() == before && !is_used_by_build {
+        if !entries.is_empty() && specs.len() == previous_count && !is_used_by_build {
             report.note(
                 &format!("unused.{}", table.scope),
                 field,

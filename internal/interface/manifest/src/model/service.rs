@@ -17,12 +17,12 @@ use crate::reading::report::{Field, Report};
 /// Parses one service, and continues after an invalid key. `secrets` is the top-level `secrets` block.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&Node>) -> Draft {
     let mut draft = Draft::new(field.position());
-    let (build, others): (Vec<_>, Vec<_>) =
+    let (build, other_fields): (Vec<_>, Vec<_>) =
         report.supported_fields(field, &keys::SERVICE).into_iter().partition(|(key, _)| *key == "build");
-    for (key, value) in others {
-        let known =
+    for (key, value) in other_fields {
+        let is_handled =
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
-        if !known {
+        if !is_handled {
             // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
             report.invalid(&value, format!("no parser for key `{key}`"));
         }
@@ -30,7 +30,8 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
     // An empty mapping requests a build with default settings.
     if let Some((_, build)) = build.iter().find(|(_, build)| !build.is_unset() || build.node.as_map().is_some()) {
         let always_builds = field.node.get("pull_policy").and_then(Node::as_str) == Some("build");
-        let read = if draft.has_image && !always_builds { image_build::optional } else { image_build::required };
+        let read =
+            if draft.has_image && !always_builds { image_build::read_optional } else { image_build::read_required };
         draft.build = Some(read(report, build, secrets));
     }
     finish(report, field, &mut draft);
@@ -63,7 +64,7 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
         "ports" => draft.ports = ports::read(report, field, &mut draft.exposed),
         "expose" => ports::read_expose(report, field, &mut draft.exposed),
         "volumes" => mounts::read(report, field, draft),
-        "volumes_from" => mounts::read_from(report, field, draft),
+        "volumes_from" => mounts::read_volumes_from(report, field, draft),
         "tmpfs" => mounts::read_tmpfs(report, field, &mut draft.container.tmpfs),
         "networks" => connect::networks(report, field, draft),
         "network_mode" => connect::network_mode(report, field, draft),
@@ -132,12 +133,12 @@ fn reference_problem(text: &str) -> Option<&'static str> {
     // Only the registry host may contain uppercase letters and a port.
     let path = name.split_once('/').filter(|(first, _)| first.contains(['.', ':'])).map_or(name, |(_, path)| path);
     let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
-    let is_made_of = |text: &str, symbols: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c));
+    let has_only = |text: &str, symbols: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c));
     if tag == Some("") || text.ends_with('@') || name.split('/').chain([path]).any(str::is_empty) {
         Some("a component is empty; check for an unset variable")
     } else if path.rsplit('/').next().is_some_and(|last| last.contains(|c: char| c.is_ascii_uppercase())) {
         Some("the repository name must be lowercase")
-    } else if !is_made_of(path, "._-/") || tag.is_some_and(|tag| !is_made_of(tag, "._-") || tag.len() > 128) {
+    } else if !has_only(path, "._-/") || tag.is_some_and(|tag| !has_only(tag, "._-") || tag.len() > 128) {
         Some("the name and tag may contain only letters, digits, `.`, `_` and `-`")
     } else {
         None
@@ -145,7 +146,7 @@ fn reference_problem(text: &str) -> Option<&'static str> {
 }
 
 fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
-    draft.hidden = interpolated(field);
+    draft.redacted_variables = interpolated_variables(field);
     for (name, value) in read::pairs(report, field) {
         match value {
             Some(value) => {
@@ -157,12 +158,12 @@ fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
 }
 
 /// Returns the names of the environment variables that contain an interpolated value.
-fn interpolated(field: &Field<'_>) -> BTreeSet<String> {
-    let marked = |node: &Node| node.as_scalar().is_some_and(|scalar| scalar.interpolated);
+fn interpolated_variables(field: &Field<'_>) -> BTreeSet<String> {
+    let is_interpolated = |node: &Node| node.as_scalar().is_some_and(|scalar| scalar.interpolated);
     match &field.node.value {
-        Value::Map(entries) => entries.iter().filter(|e| marked(&e.value)).map(|e| e.key.clone()).collect(),
+        Value::Map(entries) => entries.iter().filter(|e| is_interpolated(&e.value)).map(|e| e.key.clone()).collect(),
         Value::List(items) => {
-            let names = items.iter().filter(|item| marked(item)).filter_map(Node::as_str);
+            let names = items.iter().filter(|item| is_interpolated(item)).filter_map(Node::as_str);
             names.filter_map(|text| text.split_once('=')).map(|(name, _)| name.to_owned()).collect()
         }
         Value::Scalar(_) => BTreeSet::new(),

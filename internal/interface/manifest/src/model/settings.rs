@@ -9,12 +9,12 @@ use crate::reading::{keys, read};
 
 /// Parses one of these keys. Returns `false` for any other key.
 pub(crate) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
-    texts(report, key, field, container)
-        || lists(report, key, field, container)
-        || numbers(report, key, field, container)
+    read_scalar_key(report, key, field, container)
+        || read_collection_key(report, key, field, container)
+        || read_numeric_key(report, key, field, container)
 }
 
-fn texts(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
+fn read_scalar_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
     match key {
         "user" => container.user = read::text(report, field),
         "working_dir" => container.working_dir = read::text(report, field),
@@ -38,7 +38,7 @@ fn texts(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut 
     true
 }
 
-fn lists(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
+fn read_collection_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
     match key {
         "labels" => container.labels = labels(report, field),
         "annotations" => container.annotations = read::string_map(report, field),
@@ -58,7 +58,7 @@ fn lists(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut 
     true
 }
 
-fn numbers(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
+fn read_numeric_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
     let resources = &mut container.resources;
     match key {
         "shm_size" => container.shm_size = read::size(report, field),
@@ -78,7 +78,7 @@ fn numbers(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mu
 fn labels(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String> {
     use jaco_types::label;
     let labels = read::string_map(report, field);
-    let own_labels = [
+    let reserved_labels = [
         label::CLUSTER_ID,
         label::DEPLOYMENT,
         label::SERVICE,
@@ -87,9 +87,9 @@ fn labels(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String
         label::RAFT_INDEX,
         label::SPEC_HASH,
         label::EPOCH,
-        label::LEFT_VOLUMES,
+        label::LEFTOVER_VOLUMES,
     ];
-    if let Some(name) = own_labels.into_iter().find(|name| labels.contains_key(*name)) {
+    if let Some(name) = reserved_labels.into_iter().find(|name| labels.contains_key(*name)) {
         report.note("labels.own", field, format!("label `{name}` is set by JACO, so this value has no effect"));
     }
     labels

@@ -6,7 +6,11 @@ fn blob() -> BlobId {
     BlobId::of([1; 32], 1)
 }
 
-fn bound(mounts: [&str; 2], found: &[(&str, Found)], existing: &Existing<'_>) -> Result<DeploymentSpec, ErrorCode> {
+fn bound(
+    mounts: [&str; 2],
+    found: &[(&str, PathContent)],
+    existing: &ExistingVolumes<'_>,
+) -> Result<DeploymentSpec, ErrorCode> {
     let compose =
         format!("services: {{a: {{image: x, volumes: [{}]}}, b: {{image: x, volumes: [{}]}}}}", mounts[0], mounts[1]);
     let mut spec = resolve("deployment: shop", &compose, &SourceNames::default(), &Options::default()).spec.unwrap();
@@ -16,32 +20,34 @@ fn bound(mounts: [&str; 2], found: &[(&str, Found)], existing: &Existing<'_>) ->
 
 #[test]
 fn services_share_a_directory_through_equivalent_and_nested_paths() {
-    let (mounts, found) =
-        (["./x/../data/:/d:ro", "./data/up:/u"], [("./data", Found::Seed(blob())), ("./data/up", Found::Nothing)]);
-    let spec = bound(mounts, &found, &Existing::default()).unwrap();
+    let (mounts, found) = (
+        ["./x/../data/:/d:ro", "./data/up:/u"],
+        [("./data", PathContent::Seed(blob())), ("./data/up", PathContent::Empty)],
+    );
+    let spec = bound(mounts, &found, &ExistingVolumes::default()).unwrap();
     let [a, b] = ["a", "b"].map(|name| &spec.services[name].container);
     assert!(a.mounts.iter().map(Mount::target).eq(["/d", "/d/up"]));
     assert_eq!(a.volumes().last(), b.volumes().last());
     assert_eq!(a.volumes().next().unwrap().as_str(), "data-c2bbd0");
-    let outer_has_data = Existing { started: ["./data"].into(), ..Existing::default() };
+    let outer_has_data = ExistingVolumes { started: ["./data"].into(), ..ExistingVolumes::default() };
     assert_eq!(bound(mounts, &found, &outer_has_data), Err(ErrorCode::DataChoiceNeeded));
 }
 
 #[test]
 fn copied_data_stays_in_the_spec_until_a_container_has_run_on_it() {
-    let with = |found, existing: &Existing<'_>| bound(["./db:/db", ""], &[("./db", found)], existing);
-    let live = || Found::LiveData(String::new());
-    assert_eq!(with(live(), &Existing::default()), Err(ErrorCode::DataChoiceNeeded));
-    let first = with(Found::CopiedData(blob()), &Existing::default()).unwrap();
-    let mut existing = Existing {
+    let with = |found, existing: &ExistingVolumes<'_>| bound(["./db:/db", ""], &[("./db", found)], existing);
+    let live = || PathContent::LiveData(String::new());
+    assert_eq!(with(live(), &ExistingVolumes::default()), Err(ErrorCode::DataChoiceNeeded));
+    let first = with(PathContent::CopiedData(blob()), &ExistingVolumes::default()).unwrap();
+    let mut existing = ExistingVolumes {
         volumes: [("./db", first.volumes.values().next().unwrap().project.as_ref().unwrap())].into(),
-        ..Existing::default()
+        ..ExistingVolumes::default()
     };
     assert_eq!(with(live(), &existing).as_ref(), Ok(&first));
     existing.started.insert("./db");
-    for found in [live(), Found::Nothing, Found::Seed(blob())] {
+    for found in [live(), PathContent::Empty, PathContent::Seed(blob())] {
         let later = with(found, &existing).unwrap();
         assert!(later.blobs().is_empty() && later.services == first.services);
     }
-    assert_eq!(with(Found::CopiedData(blob()), &existing), Err(ErrorCode::Conflict));
+    assert_eq!(with(PathContent::CopiedData(blob()), &existing), Err(ErrorCode::Conflict));
 }

@@ -73,20 +73,20 @@ const fn yes(name: &'static str) -> Key {
     Key { name, status: SupportStatus::Supported }
 }
 
-const fn note(name: &'static str, why: &'static str) -> Key {
-    Key { name, status: SupportStatus::Note(why) }
+const fn note(name: &'static str, reason: &'static str) -> Key {
+    Key { name, status: SupportStatus::Note(reason) }
 }
 
-const fn no(name: &'static str, why: &'static str) -> Key {
-    Key { name, status: SupportStatus::Rejected(why) }
+const fn no(name: &'static str, reason: &'static str) -> Key {
+    Key { name, status: SupportStatus::Rejected(reason) }
 }
 
 const fn later(name: &'static str, workaround: &'static str) -> Key {
     Key { name, status: SupportStatus::NotYet(workaround) }
 }
 
-const fn legacy(name: &'static str, modern: &'static str) -> Key {
-    Key { name, status: SupportStatus::Legacy(modern) }
+const fn legacy(name: &'static str, replacement: &'static str) -> Key {
+    Key { name, status: SupportStatus::Legacy(replacement) }
 }
 
 const fn client(name: &'static str, code: ErrorCode) -> Key {

@@ -78,23 +78,23 @@ pub(crate) fn unsigned(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64
 }
 
 /// Parses a list of strings and skips empty items. With `allow_scalar`, a single string is accepted as a one-item list.
-pub(crate) fn texts<'a>(report: &mut Report<'_>, field: &Field<'a>, single: bool) -> Vec<(Field<'a>, String)> {
+pub(crate) fn texts<'a>(report: &mut Report<'_>, field: &Field<'a>, allow_scalar: bool) -> Vec<(Field<'a>, String)> {
     let fields = match &field.node.value {
-        Value::Scalar(_) if single => vec![field.clone()],
+        Value::Scalar(_) if allow_scalar => vec![field.clone()],
         Value::Scalar(_) | Value::List(_) | Value::Map(_) => report.items(field),
     };
     fields.into_iter().filter_map(|item| text(report, &item).map(|text| (item, text))).collect()
 }
 
 /// Like [`texts`], but returns only the strings.
-pub(crate) fn strings(report: &mut Report<'_>, field: &Field<'_>, single: bool) -> Vec<String> {
-    texts(report, field, single).into_iter().map(|(_, text)| text).collect()
+pub(crate) fn strings(report: &mut Report<'_>, field: &Field<'_>, allow_scalar: bool) -> Vec<String> {
+    texts(report, field, allow_scalar).into_iter().map(|(_, text)| text).collect()
 }
 
 /// Like [`strings`], but removes duplicates.
-pub(crate) fn distinct(report: &mut Report<'_>, field: &Field<'_>, single: bool) -> Vec<String> {
+pub(crate) fn distinct(report: &mut Report<'_>, field: &Field<'_>, allow_scalar: bool) -> Vec<String> {
     let mut list: Vec<String> = Vec::new();
-    for text in strings(report, field, single) {
+    for text in strings(report, field, allow_scalar) {
         if !list.contains(&text) {
             list.push(text);
         }
@@ -160,8 +160,8 @@ pub(crate) fn string_map(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap
 
 /// Parses a value that must be one of `words`.
 pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static str]) -> Option<&'static str> {
-    let given = text(report, field)?;
-    let found = words.iter().copied().find(|word| *word == given);
+    let value = text(report, field)?;
+    let found = words.iter().copied().find(|word| *word == value);
     if found.is_none() {
         report.wrong_type(field, &format!("one of {}", words.join(", ")));
     }
@@ -172,15 +172,15 @@ pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static
 pub(crate) fn variant<T: Copy, const N: usize>(
     report: &mut Report<'_>,
     field: &Field<'_>,
-    all: [T; N],
-    word_of: fn(T) -> &'static str,
+    variants: [T; N],
+    name_of: fn(T) -> &'static str,
 ) -> Option<T> {
-    let given = word(report, field, &all.map(word_of))?;
-    all.into_iter().find(|variant| word_of(*variant) == given)
+    let value = word(report, field, &variants.map(name_of))?;
+    variants.into_iter().find(|variant| name_of(*variant) == value)
 }
 
 /// Returns whether a container path is absolute, and reports an error if it is not.
-pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
+pub(crate) fn check_container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
     let is_absolute = path.starts_with('/');
     if !is_absolute {
         report.invalid(field, format!("the container path must be absolute, not {:?}", shorten(path)));
@@ -211,11 +211,11 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
         return match split(&line.text).or_else(|problem| split(&line.text.replace("\\'", "'\\''")).map_err(|_| problem))
         {
             Ok(words) => {
-                let is_bare = |word: &&str| matches!(*word, "&&" | "||" | "|" | ";");
+                let is_shell_operator = |word: &&str| matches!(*word, "&&" | "||" | "|" | ";");
                 if let Some(operator) = words
                     .iter()
                     .map(String::as_str)
-                    .find(is_bare)
+                    .find(is_shell_operator)
                     .filter(|operator| line.text.contains(&format!(" {operator} ")))
                 {
                     let message = format!(

@@ -24,14 +24,14 @@ pub(crate) struct Report<'d> {
     diagnostics: &'d mut Diagnostics,
     service: Option<String>,
     /// The features that already have a note. Each feature gets only one.
-    noted: BTreeSet<String>,
+    noted_features: BTreeSet<String>,
     /// Whether the block being parsed is unused by any service. If so, an unsupported feature produces only a note.
     unused: bool,
     /// Whether keys that start with `x-` are skipped without a note.
     ignores_extensions: bool,
-    errors: usize,
-    warnings: usize,
-    hints: usize,
+    error_count: usize,
+    warning_count: usize,
+    hint_count: usize,
     /// The number of host ports that can still be published.
     ports_left: usize,
 }
@@ -42,12 +42,12 @@ impl<'d> Report<'d> {
         Report {
             diagnostics,
             service: None,
-            noted: BTreeSet::new(),
+            noted_features: BTreeSet::new(),
             unused: false,
             ignores_extensions: false,
-            errors: 0,
-            warnings: 0,
-            hints: 0,
+            error_count: 0,
+            warning_count: 0,
+            hint_count: 0,
             ports_left: super::MAX_PORTS,
         }
     }
@@ -84,8 +84,8 @@ impl<'d> Report<'d> {
         let is_noted = |diagnostic: &Diagnostic| {
             diagnostic.severity == Severity::Note && diagnostic.details.contains_key("variable")
         };
-        if !self.noted.contains(feature) && self.diagnostics.iter().any(is_noted) {
-            self.noted.insert(feature.to_owned());
+        if !self.noted_features.contains(feature) && self.diagnostics.iter().any(is_noted) {
+            self.noted_features.insert(feature.to_owned());
         }
         let name = shorten(name);
         self.note(
@@ -100,7 +100,7 @@ impl<'d> Report<'d> {
 
     /// Counts published host ports toward the deployment's limit. If the limit is exceeded, reports an error and
     /// returns `false`.
-    pub(crate) fn take_ports(&mut self, location: &impl Located, count: usize) -> bool {
+    pub(crate) fn reserve_ports(&mut self, location: &impl Located, count: usize) -> bool {
         match self.ports_left.checked_sub(count) {
             Some(left) => self.ports_left = left,
             None => {
@@ -113,11 +113,11 @@ impl<'d> Report<'d> {
 
     /// Returns a `; did you mean …?` suffix, or an empty string if no known word is similar.
     pub(crate) fn hint<'k>(&mut self, word: &str, known: impl IntoIterator<Item = &'k str>) -> String {
-        if self.hints >= MAX_HINTS {
+        if self.hint_count >= MAX_HINTS {
             return String::new();
         }
-        self.hints += 1;
-        nearest(word, known).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
+        self.hint_count += 1;
+        nearest(word, known).map(|suggestion| format!("; did you mean `{suggestion}`?")).unwrap_or_default()
     }
 
     /// Reports a `validation_failed` error.
@@ -127,7 +127,7 @@ impl<'d> Report<'d> {
 
     /// Reports a value of the wrong type.
     pub(crate) fn wrong_type(&mut self, field: &Field<'_>, expected: &str) {
-        let given = match &field.node.value {
+        let actual = match &field.node.value {
             // An interpolated value may be a secret.
             Value::Scalar(scalar) if scalar.interpolated => {
                 "the value that interpolation produced (hidden because it may be a secret)".to_owned()
@@ -137,7 +137,7 @@ impl<'d> Report<'d> {
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),
         };
-        self.invalid(field, format!("must be {expected}, not {given}"));
+        self.invalid(field, format!("must be {expected}, not {actual}"));
     }
 
     /// Rejects a feature with the given error code, and records the feature name in the details.
@@ -168,7 +168,7 @@ impl<'d> Report<'d> {
 
     /// Reports a note. Only the first note about each feature is kept.
     pub(crate) fn note(&mut self, feature: &str, location: &impl Located, message: impl Into<String>) {
-        if self.noted.insert(feature.to_owned()) {
+        if self.noted_features.insert(feature.to_owned()) {
             self.push(Severity::Note, ErrorCode::ValidationFailed, Some(feature), location, message.into());
         }
     }
@@ -223,10 +223,10 @@ impl<'d> Report<'d> {
             match key.status {
                 SupportStatus::Supported => supported.push((key.name, child)),
                 _ if child.is_unset() => {}
-                SupportStatus::Note(why) => self.note(&table.feature(key.name), &child, why),
-                SupportStatus::Rejected(why) => self.reject(&table.feature(key.name), &child, why),
+                SupportStatus::Note(reason) => self.note(&table.feature(key.name), &child, reason),
+                SupportStatus::Rejected(reason) => self.reject(&table.feature(key.name), &child, reason),
                 SupportStatus::NotYet(workaround) => self.not_yet(&table.feature(key.name), &child, workaround),
-                SupportStatus::Legacy(modern) => self.legacy(&child, key.name, modern),
+                SupportStatus::Legacy(replacement) => self.legacy(&child, key.name, replacement),
                 SupportStatus::Client(code) => self.reject_as(
                     code,
                     &table.feature(key.name),
@@ -270,15 +270,15 @@ impl<'d> Report<'d> {
         }
     }
 
-    fn legacy(&mut self, location: &impl Located, name: &str, modern: &'static str) {
+    fn legacy(&mut self, location: &impl Located, name: &str, replacement: &'static str) {
         let mut diagnostic = self.diagnostic(
             Severity::Error,
             ErrorCode::LegacyComposeField,
             Some(name),
             location,
-            format!("`{name}` is from a legacy compose file format; use {modern}"),
+            format!("`{name}` is from a legacy compose file format; use {replacement}"),
         );
-        diagnostic.details.insert("modern_equivalent".to_owned(), modern.to_owned());
+        diagnostic.details.insert("modern_equivalent".to_owned(), replacement.to_owned());
         self.add(diagnostic);
     }
 
@@ -307,8 +307,8 @@ impl<'d> Report<'d> {
     fn add(&mut self, diagnostic: Diagnostic) {
         let count = match diagnostic.severity {
             Severity::Note => return self.diagnostics.push(diagnostic),
-            Severity::Warning => &mut self.warnings,
-            Severity::Error => &mut self.errors,
+            Severity::Warning => &mut self.warning_count,
+            Severity::Error => &mut self.error_count,
         };
         *count += 1;
         if *count <= MAX_DIAGNOSTICS {

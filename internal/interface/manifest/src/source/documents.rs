@@ -26,7 +26,7 @@ pub(super) struct ProjectReader<'a> {
     /// against it.
     pub(super) project_directory: String,
     pub(super) diagnostics: Diagnostics,
-    pub(super) reading: ParsingMode,
+    pub(super) parsing_mode: ParsingMode,
     /// The absolute path of the project directory, if it is the value of `${PWD}`.
     pub(super) pwd: Option<String>,
     pub(super) interpolator: Interpolator,
@@ -53,13 +53,13 @@ pub(super) struct Location {
 }
 
 impl<'a> ProjectReader<'a> {
-    pub(super) fn new(files: &'a dyn Files, reading: ParsingMode) -> ProjectReader<'a> {
+    pub(super) fn new(files: &'a dyn Files, parsing_mode: ParsingMode) -> ProjectReader<'a> {
         let mut interpolator = Interpolator::default();
-        interpolator.rejects_unset_mount_source = reading == ParsingMode::Compose;
+        interpolator.rejects_unset_mount_source = parsing_mode == ParsingMode::Compose;
         ProjectReader {
             files,
             project_directory: String::new(),
-            reading,
+            parsing_mode,
             pwd: None,
             diagnostics: Diagnostics::default(),
             interpolator,
@@ -75,7 +75,7 @@ impl<'a> ProjectReader<'a> {
     /// Sets the project directory, and defines the variables that Docker Compose always provides.
     pub(super) fn set_project_directory(&mut self, directory: &str, request: &ProjectRequest) {
         directory.clone_into(&mut self.project_directory);
-        if self.reading == ParsingMode::Earlier {
+        if self.parsing_mode == ParsingMode::Earlier {
             return;
         }
         self.pwd = request.current_dir.as_ref().map(|current| paths::normalize(&paths::join(current, directory)));
@@ -89,7 +89,7 @@ impl<'a> ProjectReader<'a> {
 
     pub(super) fn error(&mut self, at: &Position, field: &str, message: impl Into<String>) {
         let error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
-        self.diagnostics.push(located(error.at(at), field));
+        self.diagnostics.push(with_field(error.at(at), field));
     }
 
     /// Adds a diagnostic unless it was already added. Several services may read the same file.
@@ -114,7 +114,7 @@ impl<'a> ProjectReader<'a> {
         match self.files.read(path) {
             Ok(content) => Some(content),
             Err(error) => {
-                self.unreadable(path, what, &error, at);
+                self.report_unreadable(path, what, &error, at);
                 None
             }
         }
@@ -129,24 +129,27 @@ impl<'a> ProjectReader<'a> {
             return Some(path.to_owned());
         };
         withheld_env_files.insert(path.to_owned());
-        let own = format!("{path}{PREVIEW_SUFFIX}");
-        if self.files.exists(&own) {
-            return Some(own);
+        let preview_path = format!("{path}{PREVIEW_SUFFIX}");
+        if self.files.exists(&preview_path) {
+            return Some(preview_path);
         }
         if self.files.exists(path) && !self.files.is_directory(path) {
-            let message =
-                format!("previews do not read {}; define the preview's variables in {}", quote(path), quote(&own));
+            let message = format!(
+                "previews do not read {}; define the preview's variables in {}",
+                quote(path),
+                quote(&preview_path)
+            );
             self.push_once(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
         }
         None
     }
 
-    fn unreadable(&mut self, path: &str, what: &str, error: &ReadError, at: Option<(&Position, &str)>) {
+    fn report_unreadable(&mut self, path: &str, what: &str, error: &ReadError, at: Option<(&Position, &str)>) {
         let message = format!("cannot read {what} {}: {error}", quote(path));
         let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
         diagnostic.details.insert("path".to_owned(), path.to_owned());
         if let Some((at, field)) = at {
-            diagnostic = located(diagnostic.at(at), field);
+            diagnostic = with_field(diagnostic.at(at), field);
         }
         self.diagnostics.push(diagnostic);
     }
@@ -183,8 +186,8 @@ impl<'a> ProjectReader<'a> {
             node = Node::map(Vec::new(), &node.at);
         }
         if node.as_map().is_none() {
-            let found = node.mismatch("a mapping with `services`");
-            self.diagnostics.push(found);
+            let mismatch_error = node.mismatch("a mapping with `services`");
+            self.diagnostics.push(mismatch_error);
             return None;
         }
         self.interpolator.apply(&mut node, variables, &mut self.diagnostics);
@@ -252,7 +255,7 @@ fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Adds the field to a diagnostic, and also the service if the field belongs to one.
-pub(super) fn located(diagnostic: Diagnostic, field: &str) -> Diagnostic {
+pub(super) fn with_field(diagnostic: Diagnostic, field: &str) -> Diagnostic {
     let service = field.strip_prefix("services.").and_then(|rest| rest.split(['.', '[']).next());
     let diagnostic = match service {
         Some(service) => diagnostic.service(service),
@@ -262,10 +265,10 @@ pub(super) fn located(diagnostic: Diagnostic, field: &str) -> Diagnostic {
 }
 
 /// Returns the number of values in a tree.
-pub(super) fn count(node: &Node) -> usize {
+pub(super) fn count_values(node: &Node) -> usize {
     match &node.value {
         Value::Scalar(_) => 1,
-        Value::List(items) => 1 + items.iter().map(count).sum::<usize>(),
-        Value::Map(entries) => 1 + entries.iter().map(|entry| count(&entry.value)).sum::<usize>(),
+        Value::List(items) => 1 + items.iter().map(count_values).sum::<usize>(),
+        Value::Map(entries) => 1 + entries.iter().map(|entry| count_values(&entry.value)).sum::<usize>(),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use jaco_types::ErrorCode;
 
-use super::documents::{ProjectReader, located};
+use super::documents::{ProjectReader, with_field};
 use super::parsing_mode::ParsingMode;
 use super::paths;
 use crate::diagnostic::{Diagnostic, Severity};
@@ -19,33 +19,33 @@ pub(super) fn read_variables(
     reader: &mut ProjectReader<'_>,
     path: &str,
     at: Option<&Position>,
-    outer: &dyn Fn(&str) -> Option<String>,
+    override_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Variables> {
     let text = reader.read(path, "env file", at.map(|at| (at, "environment")))?;
-    let read = parse(reader, (path, &text, Format::Dotenv), outer, &|_| None)?;
+    let read = parse(reader, (path, &text, Format::Dotenv), override_lookup, &|_| None)?;
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
-/// Parses an env file, given its path, content and format. See [`envfile::parse_after`] for `override_lookup` and
+/// Parses an env file, given its path, content and format. See [`envfile::parse_with_fallback`] for `override_lookup` and
 /// `fallback_lookup`.
 fn parse(
     reader: &mut ProjectReader<'_>,
     (path, text, format): (&str, &[u8], Format),
-    outer: &dyn Fn(&str) -> Option<String>,
-    before: &dyn Fn(&str) -> Option<String>,
+    override_lookup: &dyn Fn(&str) -> Option<String>,
+    fallback_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Vec<Variable>> {
     let mut text = text.to_vec();
-    if reader.reading == ParsingMode::Compose && !text.contains(&b'\n') {
+    if reader.parsing_mode == ParsingMode::Compose && !text.contains(&b'\n') {
         text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
     let used = RefCell::new(&mut reader.interpolator.used);
     let implicit = &reader.interpolator.implicit;
-    let outer = |name: &str| {
+    let override_lookup = |name: &str| {
         used.borrow_mut().insert(name.to_owned());
-        outer(name)
+        override_lookup(name)
     };
-    let before = |name: &str| before(name).or_else(|| implicit.get(name).cloned());
-    let file = match envfile::parse_after(path, &text, format, &outer, &before) {
+    let fallback_lookup = |name: &str| fallback_lookup(name).or_else(|| implicit.get(name).cloned());
+    let file = match envfile::parse_with_fallback(path, &text, format, &override_lookup, &fallback_lookup) {
         Ok(file) => file,
         Err(problems) => {
             problems.into_iter().for_each(|problem| reader.push_once(problem));
@@ -97,19 +97,19 @@ const MAX_LISTED_NAMES: usize = 4;
 pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) -> usize {
     let mut cache = Cache::new();
     let mut unset = BTreeSet::new();
-    let mut copied = 0;
+    let mut copied_bytes = 0;
     let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) else { return 0 };
     for service in services {
         let name = &service.key;
         let service = &mut service.value;
-        copied += inline_files(reader, service, (name, "label_file", "labels"), variables, &mut cache);
-        copied += inline_files(reader, service, (name, "env_file", "environment"), variables, &mut cache);
+        copied_bytes += inline_files(reader, service, (name, "label_file", "labels"), variables, &mut cache);
+        copied_bytes += inline_files(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
         let args = service.get_mut("build").and_then(|build| build.get_mut("args"));
         // A build argument without a value is common and needs no note: it uses the default from the Dockerfile.
-        fill_in(reader, args, variables, |_, _| {});
+        fill_missing_values(reader, args, variables, |_, _| {});
     }
-    copied
+    copied_bytes
 }
 
 /// Entries in insertion order, with an index. A YAML map would need a linear search for each new entry.
@@ -127,7 +127,7 @@ impl OrderedEntries {
     fn set(&mut self, entry: Entry) {
         let index = *self.indexes.entry(entry.key.clone()).or_insert(self.entries.len());
         match self.entries.get_mut(index) {
-            Some(known) => known.value = entry.value,
+            Some(existing) => existing.value = entry.value,
             None => self.entries.push(entry),
         }
     }
@@ -136,30 +136,30 @@ impl OrderedEntries {
 fn inline_files(
     reader: &mut ProjectReader<'_>,
     service: &mut Node,
-    (name, from, into): (&str, &str, &str),
+    (name, file_key, target_key): (&str, &str, &str),
     variables: &Variables,
     cache: &mut Cache,
 ) -> usize {
-    let Some(entry) = service.remove(from) else { return 0 };
-    let field = format!("services.{name}.{from}");
-    let bare = if into == "labels" { BareValue::Empty } else { BareValue::Null };
-    let written = service.get(into).filter(|explicit| !explicit.is_null());
-    let explicit =
-        written.map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
+    let Some(entry) = service.remove(file_key) else { return 0 };
+    let field = format!("services.{name}.{file_key}");
+    let bare = if target_key == "labels" { BareValue::Empty } else { BareValue::Null };
+    let existing_entry = service.get(target_key).filter(|explicit| !explicit.is_null());
+    let explicit = existing_entry
+        .map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
     // The model reports a value that is neither a list nor a mapping.
     let Ok(explicit) = explicit else { return 0 };
-    let is_compose = reader.reading == ParsingMode::Compose;
+    let is_compose = reader.parsing_mode == ParsingMode::Compose;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
     let mut merged = OrderedEntries::default();
-    let mut copied = 0;
+    let mut copied_bytes = 0;
     let mut lacks_file = false;
     for reference in references(reader, &entry.value, &field) {
         if reader.is_exhausted() {
-            return copied;
+            return copied_bytes;
         }
         let path = reader.real_path("", &reference.path);
-        let chosen = if from == "env_file" { reader.select_env_file(&path) } else { Some(path) };
-        let Some(path) = chosen else { continue };
+        let selected_path = if file_key == "env_file" { reader.select_env_file(&path) } else { Some(path) };
+        let Some(path) = selected_path else { continue };
         if !reference.required && !reader.files.exists(&path) {
             continue;
         }
@@ -172,26 +172,27 @@ fn inline_files(
         if lacks_file {
             continue;
         }
-        let outer = |name: &str| variables.get(name).cloned().or_else(|| text_of(explicit.get(name)));
-        let values = parse(reader, (&path, text, reference.format), &outer, &|name| text_of(merged.get(name)))
-            .unwrap_or_default();
+        let override_lookup = |name: &str| variables.get(name).cloned().or_else(|| text_of(explicit.get(name)));
+        let values =
+            parse(reader, (&path, text, reference.format), &override_lookup, &|name| text_of(merged.get(name)))
+                .unwrap_or_default();
         if !reader.charge_with_advice(values.len().max(text.len() / BYTES_PER_VALUE), &reference.at, ENV_FILE_SIZE_HINT)
         {
-            return copied;
+            return copied_bytes;
         }
         for Variable { name, value, .. } in values {
-            copied += name.len() + value.as_ref().map_or(0, String::len);
+            copied_bytes += name.len() + value.as_ref().map_or(0, String::len);
             // A name without a value becomes an environment key without a value, or an empty label.
             let value = match value {
                 Some(text) => interpolated_value(text, &reference.at),
-                None if into == "labels" => Node::string("", &reference.at),
+                None if target_key == "labels" => Node::string("", &reference.at),
                 None => Node::null(&reference.at),
             };
             merged.set(Entry { key: name, at: reference.at.clone(), value });
         }
     }
     if merged.entries.is_empty() {
-        return copied;
+        return copied_bytes;
     }
     for explicit in explicit.entries() {
         // In the `earlier` parsing mode, a key without a value keeps the value from the file.
@@ -200,11 +201,11 @@ fn inline_files(
         }
     }
     let at = service
-        .remove(into)
-        .filter(|written| !written.value.is_null())
-        .map_or_else(|| entry.at.clone(), |written| written.at);
-    service.set(into, &at, Node::map(merged.entries, &entry.at));
-    copied
+        .remove(target_key)
+        .filter(|existing_entry| !existing_entry.value.is_null())
+        .map_or_else(|| entry.at.clone(), |existing_entry| existing_entry.at);
+    service.set(target_key, &at, Node::map(merged.entries, &entry.at));
+    copied_bytes
 }
 
 fn interpolated_value(text: String, at: &Position) -> Node {
@@ -246,11 +247,11 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
                 }
             };
             if let Err(problem) = result {
-                reader.diagnostics.push(located(*problem, &field));
+                reader.diagnostics.push(with_field(*problem, &field));
             }
         }
     } else {
-        reader.diagnostics.push(located(item.mismatch("a path or a mapping with `path`"), field));
+        reader.diagnostics.push(with_field(item.mismatch("a path or a mapping with `path`"), field));
         return None;
     }
     if reference.path.is_empty() {
@@ -269,7 +270,7 @@ fn pass_through(
     unset: &mut BTreeSet<String>,
 ) {
     let mut missing = Vec::new();
-    fill_in(reader, service.get_mut("environment"), variables, |key, at| {
+    fill_missing_values(reader, service.get_mut("environment"), variables, |key, at| {
         missing.extend(unset.insert(key.to_owned()).then(|| (key.to_owned(), at.clone())));
     });
     let Some((first, at)) = missing.first() else { return };
@@ -279,18 +280,18 @@ fn pass_through(
         2..=MAX_LISTED_NAMES => {
             format!("{names} have no value here or in the project variables, so they are left unset")
         }
-        all => format!(
+        count => format!(
             "{names} and {} more have no value here or in the project variables, so they are left unset",
-            all - MAX_LISTED_NAMES
+            count - MAX_LISTED_NAMES
         ),
     };
     let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message).at(at);
     note.details.insert("variable".to_owned(), first.clone());
-    reader.diagnostics.push(located(note, &format!("services.{name}.environment.{first}")));
+    reader.diagnostics.push(with_field(note, &format!("services.{name}.environment.{first}")));
 }
 
 /// Fills in keys without a value from the variables, and reports the keys that remain unset.
-fn fill_in(
+fn fill_missing_values(
     reader: &mut ProjectReader<'_>,
     pairs: Option<&mut Node>,
     variables: &Variables,

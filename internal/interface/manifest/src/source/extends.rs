@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::documents::{Location, ProjectReader, count};
+use super::documents::{Location, ProjectReader, count_values};
 use super::paths;
 use crate::interpolate::Variables;
 use crate::merge::merge;
@@ -65,8 +65,8 @@ impl Resolver<'_, '_> {
     /// Returns the service merged over the services that it extends, or `None` after reporting an error.
     fn resolve(&mut self, file: &File, name: &str) -> Option<Node> {
         let identity = (paths::normalize(&file.location.path), name.to_owned());
-        if let Some(done) = self.resolved.get(&identity) {
-            return Some(done.clone());
+        if let Some(cached) = self.resolved.get(&identity) {
+            return Some(cached.clone());
         }
         let mut service = file.services.get(name)?.clone();
         let Some(extends) = service.remove("extends") else {
@@ -74,8 +74,8 @@ impl Resolver<'_, '_> {
         };
         let field = format!("services.{name}.extends");
         let reference = self.reference(&extends, &field)?;
-        if let Some(begin) = self.chain.iter().position(|known| *known == identity) {
-            let chain = self.chain.iter().skip(begin).map(|(_, name)| name.as_str());
+        if let Some(cycle_start) = self.chain.iter().position(|existing| *existing == identity) {
+            let chain = self.chain.iter().skip(cycle_start).map(|(_, name)| name.as_str());
             let names: Vec<&str> = chain.chain([name]).collect();
             let message = format!("circular `extends` between services: {}", names.join(" -> "));
             self.reader.error(&reference.at, &field, message);
@@ -114,7 +114,7 @@ impl Resolver<'_, '_> {
         let base = self.resolve(&base_file, &reference.service);
         self.chain.pop();
         let base = base?;
-        if !self.reader.charge(count(&base), &reference.at) {
+        if !self.reader.charge(count_values(&base), &reference.at) {
             return None;
         }
         let mut path = vec!["services".to_owned(), name.to_owned()];
@@ -130,7 +130,7 @@ impl Resolver<'_, '_> {
         }
         let Some(entries) = value.as_map() else {
             let mismatch = value.mismatch("a service name or a mapping with `service` and `file`");
-            self.reader.diagnostics.push(super::documents::located(mismatch, field));
+            self.reader.diagnostics.push(super::documents::with_field(mismatch, field));
             return None;
         };
         let mut service = None;
@@ -151,7 +151,7 @@ impl Resolver<'_, '_> {
                 None => {
                     let mismatch = entry.value.mismatch("a string");
                     let field = format!("{field}.{}", entry.key);
-                    self.reader.diagnostics.push(super::documents::located(mismatch, &field));
+                    self.reader.diagnostics.push(super::documents::with_field(mismatch, &field));
                     return None;
                 }
             }
@@ -170,15 +170,15 @@ impl Resolver<'_, '_> {
             self.reader.error(at, field, message);
             return None;
         }
-        let real = self.reader.real_path(&from.location.base, path);
-        if paths::normalize(&real) == paths::normalize(&from.location.path) {
+        let real_path = self.reader.real_path(&from.location.base, path);
+        if paths::normalize(&real_path) == paths::normalize(&from.location.path) {
             return Some(from.clone());
         }
-        if let Some(known) = self.files.get(&paths::normalize(&real)) {
-            return known.clone();
+        if let Some(existing) = self.files.get(&paths::normalize(&real_path)) {
+            return existing.clone();
         }
         let base = paths::directory(&paths::join(&from.location.base, path)).to_owned();
-        let location = Location { path: real.clone(), base };
+        let location = Location { path: real_path.clone(), base };
         let opened = self.reader.document(&location, self.variables, Some((at, field))).map(|(mut document, _)| {
             paths::rebase(&mut document, &location.base);
             let services = document.remove("services").map(|entry| entry.value);
@@ -186,7 +186,7 @@ impl Resolver<'_, '_> {
             let services = services.unwrap_or_else(|| Node::map(Vec::new(), &document.at));
             File { location, services: Arc::new(services) }
         });
-        self.files.insert(paths::normalize(&real), opened.clone());
+        self.files.insert(paths::normalize(&real_path), opened.clone());
         opened
     }
 }

@@ -1,11 +1,11 @@
 //! Merges the compose files of a project, and imports the services, networks and volumes of the projects that they
 //! `include`.
 
-use super::documents::{Location, ProjectReader, located};
+use super::documents::{Location, ProjectReader, with_field};
 use super::{environment, extends, paths};
 use crate::interpolate::Variables;
 use crate::merge;
-use crate::yaml::{self, Budget, Node, Position, Value, quote, same};
+use crate::yaml::{self, Budget, Node, Position, Value, is_equivalent, quote};
 
 /// Maximum number of files in an `include` chain. Every file of a multi-file project counts.
 const MAX_CHAIN_LENGTH: usize = 16;
@@ -73,7 +73,7 @@ fn apply(
         return;
     }
     let Some(items) = include.value.as_list() else {
-        reader.diagnostics.push(located(include.value.mismatch("a list of files"), "include"));
+        reader.diagnostics.push(with_field(include.value.mismatch("a list of files"), "include"));
         return;
     };
     for (index, item) in items.iter().enumerate() {
@@ -93,7 +93,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
         return Some(reference);
     }
     let Some(entries) = item.as_map() else {
-        reader.diagnostics.push(located(item.mismatch("a path or a mapping with `path`"), field));
+        reader.diagnostics.push(with_field(item.mismatch("a path or a mapping with `path`"), field));
         return None;
     };
     for entry in entries {
@@ -103,7 +103,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
             "env_file" => reference.env_files = Some(strings(reader, &entry.value, &field)?),
             "project_directory" => match entry.value.as_str() {
                 Some(path) => reference.project_directory = Some(path.to_owned()),
-                None => reader.diagnostics.push(located(entry.value.mismatch("a path"), &field)),
+                None => reader.diagnostics.push(with_field(entry.value.mismatch("a path"), &field)),
             },
             key if key.starts_with("x-") => {}
             key => {
@@ -128,7 +128,7 @@ fn strings(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Option<V
         match item.as_str() {
             Some(text) => result.push(text.to_owned()),
             None => {
-                reader.diagnostics.push(located(item.mismatch("a path"), field));
+                reader.diagnostics.push(with_field(item.mismatch("a path"), field));
                 return None;
             }
         }
@@ -138,7 +138,7 @@ fn strings(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Option<V
 
 fn load(
     reader: &mut ProjectReader<'_>,
-    from: &Location,
+    parent: &Location,
     reference: &Reference,
     variables: &Variables,
     (chain, field): (&mut Vec<String>, &str),
@@ -150,13 +150,13 @@ fn load(
     }
     let first = reference.paths.first()?;
     let base = match &reference.project_directory {
-        Some(directory) => paths::join(&from.base, directory),
-        None => paths::directory(&paths::join(&from.base, first)).to_owned(),
+        Some(directory) => paths::join(&parent.base, directory),
+        None => paths::directory(&paths::join(&parent.base, first)).to_owned(),
     };
     let locations: Vec<Location> = reference
         .paths
         .iter()
-        .map(|path| Location { path: reader.real_path(&from.base, path), base: base.clone() })
+        .map(|path| Location { path: reader.real_path(&parent.base, path), base: base.clone() })
         .collect();
     for location in &locations {
         let path = paths::normalize(&location.path);
@@ -174,13 +174,13 @@ fn load(
         );
         return None;
     }
-    let variables = included_variables(reader, from, reference, &base, variables)?;
+    let variables = included_variables(reader, parent, reference, &base, variables)?;
     let depth = chain.len();
     chain.extend(locations.iter().map(|location| paths::normalize(&location.path)));
     let included = merged(reader, &locations, &variables, chain, Some((&reference.at, field)));
     chain.truncate(depth);
     let mut tree = included?.tree;
-    paths::default_contexts(&mut tree, &base);
+    paths::set_default_contexts(&mut tree, &base);
     Some(tree)
 }
 
@@ -189,25 +189,29 @@ fn load(
 /// files cannot be read.
 fn included_variables(
     reader: &mut ProjectReader<'_>,
-    from: &Location,
+    parent: &Location,
     reference: &Reference,
     base: &str,
     variables: &Variables,
 ) -> Option<Variables> {
     let files: Vec<String> = match &reference.env_files {
-        Some(files) => files.iter().map(|file| reader.real_path(&from.base, file)).collect(),
+        Some(files) => files.iter().map(|file| reader.real_path(&parent.base, file)).collect(),
         None => {
             let default = reader.real_path(base, ".env");
-            let own = paths::normalize(base) == paths::normalize(&from.base);
+            let is_same_directory = paths::normalize(base) == paths::normalize(&parent.base);
             let exists = reader.files.exists(&default) && !reader.files.is_directory(&default);
-            if !own && (exists || reader.withheld_env_files.is_some()) { vec![default] } else { Vec::new() }
+            if !is_same_directory && (exists || reader.withheld_env_files.is_some()) {
+                vec![default]
+            } else {
+                Vec::new()
+            }
         }
     };
     let mut result = Variables::new();
     for file in files {
         let Some(file) = reader.select_env_file(&file) else { continue };
-        let outer = |name: &str| variables.get(name).cloned();
-        result.extend(environment::read_variables(reader, &file, Some(&reference.at), &outer)?);
+        let override_lookup = |name: &str| variables.get(name).cloned();
+        result.extend(environment::read_variables(reader, &file, Some(&reference.at), &override_lookup)?);
     }
     result.extend(variables.iter().map(|(name, value)| (name.clone(), value.clone())));
     Some(result)
@@ -232,15 +236,15 @@ fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, r
                         entries.push(resource);
                     }
                 }
-                Some(known) if same(&known.value, &resource.value) => {}
+                Some(known) if is_equivalent(&known.value, &resource.value) => {}
                 Some(known) => {
                     let name = quote(&resource.key);
-                    let here = &known.at;
-                    let there = &resource.at;
+                    let existing_at = &known.at;
+                    let included_at = &resource.at;
                     let message = format!(
                         "{name} in `{}` is defined differently in this project ({}:{}) and in the included project \
                          ({}:{}); rename one of them, or change the included one in an override file",
-                        section.key, here.file, here.line, there.file, there.line
+                        section.key, existing_at.file, existing_at.line, included_at.file, included_at.line
                     );
                     reader.error(&reference.at, field, message);
                 }

@@ -33,8 +33,8 @@ impl ParsingMode {
     }
 
     /// Returns the mode with the given name.
-    pub fn parse(word: &str) -> Option<ParsingMode> {
-        ParsingMode::ALL.into_iter().find(|reading| reading.as_str() == word)
+    pub fn parse(name: &str) -> Option<ParsingMode> {
+        ParsingMode::ALL.into_iter().find(|mode| mode.as_str() == name)
     }
 
     /// Returns the mode recorded in a submitted compose document.
@@ -66,8 +66,8 @@ pub fn empty_comment(path: &str) -> String {
 /// document otherwise unchanged. If `modes_differ` (the two modes parse this project differently), the marker is a
 /// top-level key instead, because daemons that predate the `compose` mode strip comments from the documents that they
 /// return.
-pub fn with_mode_marker(compose_yaml: &str, matters: bool) -> String {
-    if !matters && compose_yaml.ends_with('\n') {
+pub fn with_mode_marker(compose_yaml: &str, modes_differ: bool) -> String {
+    if !modes_differ && compose_yaml.ends_with('\n') {
         return format!("{compose_yaml}# {MARKER}: compose\n");
     }
     let Ok(mut tree) = load("compose.yaml", compose_yaml.as_bytes(), Budget::default()) else {

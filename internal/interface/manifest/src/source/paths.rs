@@ -47,13 +47,13 @@ pub(super) fn is_remote(path: &str) -> bool {
 
 /// Resolves a path against `base`, and returns it in the form that compose files use: `./a`, `../a` or `/a`.
 pub(crate) fn rebased(base: &str, path: &str) -> String {
-    let moved = normalize(&join(base, path));
-    if moved.is_empty() {
+    let resolved = normalize(&join(base, path));
+    if resolved.is_empty() {
         ".".to_owned()
-    } else if moved.starts_with('/') || moved.starts_with("../") || moved == ".." {
-        moved
+    } else if resolved.starts_with('/') || resolved.starts_with("../") || resolved == ".." {
+        resolved
     } else {
-        format!("./{moved}")
+        format!("./{resolved}")
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn rebase(document: &mut Node, base: &str) {
 }
 
 /// Sets the context of an included project's builds to that project's directory, unless they specify one.
-pub(super) fn default_contexts(document: &mut Node, base: &str) {
+pub(super) fn set_default_contexts(document: &mut Node, base: &str) {
     for build in children(document, "services").into_iter().filter_map(|service| service.get_mut("build")) {
         if build.as_map().is_some() && build.get("context").is_none() {
             let at = build.at.clone();
@@ -94,7 +94,7 @@ pub(super) fn default_contexts(document: &mut Node, base: &str) {
 fn rebase_service(service: &mut Node, base: &str) {
     for key in ["env_file", "label_file"] {
         if let Some(node) = service.get_mut(key) {
-            each(node, |item| {
+            for_each_item(node, |item| {
                 let target = if item.as_map().is_some() { item.get_mut("path") } else { Some(item) };
                 rebase_path(target, base, is_relative);
             });
@@ -123,7 +123,7 @@ fn rebase_service(service: &mut Node, base: &str) {
     }
     let watch = service.get_mut("develop").and_then(|develop| develop.get_mut("watch"));
     if let Some(watch) = watch {
-        each(watch, |rule| rebase_path(rule.get_mut("path"), base, is_relative));
+        for_each_item(watch, |rule| rebase_path(rule.get_mut("path"), base, is_relative));
     }
 }
 
@@ -134,7 +134,7 @@ fn rebase_additional_contexts(contexts: &mut Node, base: &str) {
         entries.iter_mut().for_each(|entry| rebase_path(Some(&mut entry.value), base, is_directory));
         return;
     }
-    each(contexts, |item| {
+    for_each_item(contexts, |item| {
         if let Value::Scalar(scalar) = &mut item.value
             && let Some((name, path)) = scalar.text.split_once('=')
             && is_directory(path)
@@ -173,10 +173,10 @@ fn rebase_path(node: Option<&mut Node>, base: &str, applies: fn(&str) -> bool) {
 }
 
 /// Calls `visit` for each item of a list, or for the value itself if it is not a list.
-fn each(node: &mut Node, mut act: impl FnMut(&mut Node)) {
+fn for_each_item(node: &mut Node, mut visit: impl FnMut(&mut Node)) {
     match &mut node.value {
-        Value::List(items) => items.iter_mut().for_each(act),
-        Value::Scalar(_) | Value::Map(_) => act(node),
+        Value::List(items) => items.iter_mut().for_each(visit),
+        Value::Scalar(_) | Value::Map(_) => visit(node),
     }
 }
 

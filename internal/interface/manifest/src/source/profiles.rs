@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::ErrorCode;
 
-use super::documents::located;
+use super::documents::with_field;
 use crate::diagnostic::{Diagnostic, Diagnostics, INFORMATIONAL, Severity};
 use crate::yaml::{Node, Value, quote};
 
@@ -12,26 +12,26 @@ use crate::yaml::{Node, Value, quote};
 /// error if a remaining service depends on a removed one, but a dependency with `required: false` is dropped instead.
 pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Diagnostics) {
     let Some(services) = document.get_mut("services") else { return };
-    let mut dropped: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut disabled: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for service in services.entries() {
         let Some(node) = service.value.get("profiles") else { continue };
         match names(node) {
             Ok(profiles) => {
                 if is_disabled(&profiles, active) {
-                    dropped.insert(service.key.clone(), profiles);
+                    disabled.insert(service.key.clone(), profiles);
                 }
             }
             Err(problem) => {
-                diagnostics.push(located(*problem, &format!("services.{}.profiles", service.key)));
+                diagnostics.push(with_field(*problem, &format!("services.{}.profiles", service.key)));
             }
         }
     }
     if let Value::Map(entries) = &mut services.value {
-        entries.retain(|service| !dropped.contains_key(&service.key));
+        entries.retain(|service| !disabled.contains_key(&service.key));
         for service in entries {
             service.value.remove("profiles");
-            if !dropped.is_empty() {
-                check(&service.key, &mut service.value, &dropped, diagnostics);
+            if !disabled.is_empty() {
+                check_dependencies(&service.key, &mut service.value, &disabled, diagnostics);
             }
         }
     }
@@ -61,8 +61,8 @@ fn is_disabled(profiles: &[String], active: &[String]) -> bool {
 /// service's settings, the service is scaled to zero and its ports are removed.
 pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option<&Node>) {
     for job in jaco.and_then(|jaco| jaco.get("jobs")?.as_list()).unwrap_or_default() {
-        let copied = job.get("service");
-        let name = copied.or_else(|| job.get("name")).and_then(Node::as_str);
+        let source_service = job.get("service");
+        let name = source_service.or_else(|| job.get("name")).and_then(Node::as_str);
         let Some(service) = name.and_then(|name| document.get_mut("services")?.get_mut(name)) else { continue };
         if !service
             .get("profiles")
@@ -72,7 +72,7 @@ pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option
             continue;
         }
         service.remove("profiles");
-        if copied.is_some() {
+        if source_service.is_some() {
             let at = service.at.clone();
             service.remove("ports");
             service.set("scale", &at, Node::string("0", &at));
@@ -91,30 +91,35 @@ fn names(node: &Node) -> Result<Vec<String>, Box<Diagnostic>> {
     node.expect_list()?.iter().map(|item| item.expect_str().map(str::to_owned)).collect()
 }
 
-fn check(name: &str, service: &mut Node, dropped: &BTreeMap<String, Vec<String>>, diagnostics: &mut Diagnostics) {
-    let mut needed: BTreeSet<(String, String)> = BTreeSet::new();
+fn check_dependencies(
+    name: &str,
+    service: &mut Node,
+    disabled: &BTreeMap<String, Vec<String>>,
+    diagnostics: &mut Diagnostics,
+) {
+    let mut dependencies: BTreeSet<(String, String)> = BTreeSet::new();
     if let Some(depends_on) = service.get_mut("depends_on") {
         if let Value::Map(entries) = &mut depends_on.value {
             entries.retain(|entry| {
                 let required = entry.value.get("required").and_then(Node::as_bool).unwrap_or(true);
-                required || !dropped.contains_key(&entry.key)
+                required || !disabled.contains_key(&entry.key)
             });
         }
         let list = depends_on.as_list().unwrap_or_default().iter().filter_map(Node::as_str);
         let names = depends_on.entries().iter().map(|entry| entry.key.as_str()).chain(list);
-        needed.extend(names.map(|name| ("depends_on".to_owned(), name.to_owned())));
+        dependencies.extend(names.map(|name| ("depends_on".to_owned(), name.to_owned())));
     }
     for key in ["network_mode", "pid", "ipc"] {
         let target = service.get(key).and_then(Node::as_str).and_then(|text| text.strip_prefix("service:"));
-        needed.extend(target.map(|target| (key.to_owned(), target.to_owned())));
+        dependencies.extend(target.map(|target| (key.to_owned(), target.to_owned())));
     }
     for key in ["links", "volumes_from"] {
         let items = service.get(key).and_then(Node::as_list).unwrap_or_default().iter().filter_map(Node::as_str);
         let targets = items.map(|text| text.split(':').next().unwrap_or_default());
-        needed.extend(targets.map(|target| (key.to_owned(), target.to_owned())));
+        dependencies.extend(targets.map(|target| (key.to_owned(), target.to_owned())));
     }
-    for (key, target) in needed {
-        let Some(profiles) = dropped.get(&target) else { continue };
+    for (key, target) in dependencies {
+        let Some(profiles) = disabled.get(&target) else { continue };
         let at = service.entry(&key).map_or(&service.at, |entry| &entry.at);
         let message = format!(
             "depends on service {}, which is disabled because none of its profiles ({}) is active; enable one with \
@@ -124,6 +129,6 @@ fn check(name: &str, service: &mut Node, dropped: &BTreeMap<String, Vec<String>>
         );
         let code = if key == "depends_on" { ErrorCode::UnknownDependsOnService } else { ErrorCode::ValidationFailed };
         let error = Diagnostic::new(Severity::Error, code, message).at(at);
-        diagnostics.push(located(error, &format!("services.{name}.{key}")));
+        diagnostics.push(with_field(error, &format!("services.{name}.{key}")));
     }
 }

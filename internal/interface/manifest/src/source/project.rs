@@ -70,7 +70,7 @@ pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Proje
 
 pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Box<Failure>> {
     let jaco_path = request.jaco_path.clone().unwrap_or_default();
-    let mut reader = ProjectReader::new(files, request.reading);
+    let mut reader = ProjectReader::new(files, request.parsing_mode);
     reader.withheld_env_files = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
@@ -150,24 +150,25 @@ fn files_and_variables(
     if !request.compose.is_empty() {
         return Some((request.compose.clone(), variables));
     }
-    let named = if request.reading == ParsingMode::Compose { variables::compose_files(&variables) } else { Vec::new() };
-    let named: Vec<String> = named.into_iter().map(|path| paths::join(directory, &path)).collect();
-    if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
+    let listed_files =
+        if request.parsing_mode == ParsingMode::Compose { variables::compose_files(&variables) } else { Vec::new() };
+    let listed_files: Vec<String> = listed_files.into_iter().map(|path| paths::join(directory, &path)).collect();
+    if let Some(missing) = listed_files.iter().find(|path| !reader.files.exists(path)) {
         let message =
             format!("COMPOSE_FILE lists {}, which does not exist; separate multiple paths with `:`", quote(missing));
         reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
         return None;
     }
-    let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
+    let Some(compose_directory) = listed_files.first().map(|first| paths::directory(first)) else {
         return Some((discover(reader, jaco, request), variables));
     };
-    if paths::normalize(own_directory) != paths::normalize(directory) {
-        reader.set_project_directory(own_directory, request);
-        let outer = std::mem::take(&mut variables);
+    if paths::normalize(compose_directory) != paths::normalize(directory) {
+        reader.set_project_directory(compose_directory, request);
+        let previous_variables = std::mem::take(&mut variables);
         variables = variables::collect(reader, jaco, request)?;
-        variables.extend(outer);
+        variables.extend(previous_variables);
     }
-    Some((named, variables))
+    Some((listed_files, variables))
 }
 
 /// Finds the compose files with default names. A project with only sandboxes does not need one.
@@ -178,7 +179,7 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
         paths.filter(|path| reader.files.exists(path)).collect()
     };
     let mut names = COMPOSE_NAMES;
-    if request.reading == ParsingMode::Earlier {
+    if request.parsing_mode == ParsingMode::Earlier {
         names.swap(0, 1);
     }
     let found = present(names);
@@ -187,8 +188,8 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
         if sandboxes::templates(jaco).is_some() {
             return Vec::new();
         }
-        if let Some(without_templates) = jaco.and_then(|jaco| jaco.get("sandboxes")) {
-            reader.error(&without_templates.at, "sandboxes", crate::jaco_yaml::NO_TEMPLATES.to_owned());
+        if let Some(sandboxes_node) = jaco.and_then(|jaco| jaco.get("sandboxes")) {
+            reader.error(&sandboxes_node.at, "sandboxes", crate::jaco_yaml::NO_TEMPLATES.to_owned());
             return Vec::new();
         }
         let message = format!(
@@ -204,12 +205,12 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
 
 /// Returns the first of several alternative files, and warns that the others are ignored.
 fn choose_first(reader: &mut ProjectReader<'_>, paths: &[String]) -> Option<String> {
-    let (first, others) = paths.split_first()?;
-    if !others.is_empty() {
+    let (first, ignored) = paths.split_first()?;
+    if !ignored.is_empty() {
         let message = format!(
             "using {} and ignoring {}; use --compose to select a different file",
             quote(first),
-            others.join(", ")
+            ignored.join(", ")
         );
         reader.diagnostics.push(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
     }
@@ -220,18 +221,18 @@ fn choose_first(reader: &mut ProjectReader<'_>, paths: &[String]) -> Option<Stri
 /// tree and its YAML, or `None` if the project is too large to validate.
 fn finish(
     reader: &mut ProjectReader<'_>,
-    Merged { mut tree, original: untouched }: Merged,
+    Merged { mut tree, original: unmodified }: Merged,
     variables: &mut Variables,
     jaco: Option<&Node>,
     request: &ProjectRequest,
 ) -> Option<(Node, String)> {
-    if let Some(own) = reader.pwd.clone() {
-        project_directory::resolve(&mut tree, &own);
+    if let Some(pwd_value) = reader.pwd.clone() {
+        project_directory::resolve(&mut tree, &pwd_value);
         let values = variables.values_mut().chain(reader.interpolator.implicit.values_mut());
-        values.for_each(|value| *value = project_directory::unmarked(value, &own));
+        values.for_each(|value| *value = project_directory::unmarked(value, &pwd_value));
     }
     let mut active = request.profiles.clone();
-    if request.reading == ParsingMode::Compose {
+    if request.parsing_mode == ParsingMode::Compose {
         if active.is_empty() {
             active = variables::list(variables, variables::PROFILES, ",");
         }
@@ -244,7 +245,9 @@ fn finish(
     if reader.is_exhausted() {
         return None;
     }
-    let verbatim = untouched.filter(|(_, before)| *before == tree).and_then(|(text, _)| String::from_utf8(text).ok());
+    let verbatim = unmodified
+        .filter(|(_, original_tree)| *original_tree == tree)
+        .and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
     let text = verbatim.unwrap_or_else(|| render::render(&tree));
     let limit = MAX_TEXT_BYTES;

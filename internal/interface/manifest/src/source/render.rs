@@ -63,11 +63,11 @@ fn mark(node: &mut Node, pointer: &mut String, pointers: &HashSet<String>) {
     }
 }
 
-fn descend(pointer: &mut String, segment: &str, act: impl FnOnce(&mut String)) {
+fn descend(pointer: &mut String, segment: &str, visit: impl FnOnce(&mut String)) {
     let length = pointer.len();
     pointer.push('/');
     pointer.push_str(segment);
-    act(pointer);
+    visit(pointer);
     pointer.truncate(length);
 }
 

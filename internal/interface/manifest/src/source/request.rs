@@ -26,7 +26,7 @@ pub struct ProjectRequest {
     /// The [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that are set in the shell.
     pub compose_variables: Variables,
     /// The parsing mode.
-    pub reading: ParsingMode,
+    pub parsing_mode: ParsingMode,
     /// The value of `COMPOSE_PROJECT_NAME`, unless the project defines that variable.
     pub project_name: Option<String>,
     /// The absolute path of the working directory, for `${PWD}`.

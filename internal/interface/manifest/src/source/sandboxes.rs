@@ -33,17 +33,17 @@ pub(super) fn add_services(reader: &mut ProjectReader<'_>, tree: &mut Node, temp
 
 fn service_of(template: &Node) -> Node {
     let at = &template.at;
-    let own = template.entries().iter().filter(|entry| SERVICE_KEYS.contains(&entry.key.as_str()));
-    let mut service = Node::map(own.cloned().collect(), at);
+    let service_entries = template.entries().iter().filter(|entry| SERVICE_KEYS.contains(&entry.key.as_str()));
+    let mut service = Node::map(service_entries.cloned().collect(), at);
     service.set("scale", at, Node::string("0", at));
     service.set("network_mode", at, Node::string("none", at));
     if let Some(constraints) = template.get("constraints") {
-        let inside = |key: &str, value: Node| {
+        let wrap_in_map = |key: &str, value: Node| {
             let mut outer = Node::map(Vec::new(), at);
             outer.set(key, at, value);
             outer
         };
-        service.set("deploy", at, inside("placement", inside("constraints", constraints.clone())));
+        service.set("deploy", at, wrap_in_map("placement", wrap_in_map("constraints", constraints.clone())));
     }
     service
 }
@@ -76,14 +76,15 @@ mod tests {
             None,
         )
         .unwrap();
-        let [(_, base, default_settings), (_, own, large)] = Vec::from_iter(spec.sandbox_templates())[..] else {
+        let [(_, base, default_settings), (_, service_entries, large)] = Vec::from_iter(spec.sandbox_templates())[..]
+        else {
             panic!("{spec:?}")
         };
         assert_eq!(
             (base.container.image.as_str(), base.replicas, default_settings),
             ("python:3.13", 0, &SandboxTemplate::default())
         );
-        assert!(own.build.is_some() && large.home_bytes == 512 << 20 && spec.networks.is_empty());
+        assert!(service_entries.build.is_some() && large.home_bytes == 512 << 20 && spec.networks.is_empty());
         assert_eq!(spec.sandbox_route().unwrap().domain.as_str(), "*.boxes.test");
     }
 

@@ -2,7 +2,7 @@
 
 use jaco_types::ErrorCode;
 
-use super::documents::{ProjectReader, located};
+use super::documents::{ProjectReader, with_field};
 use super::parsing_mode::ParsingMode;
 use super::request::{PREVIEW_SUFFIX, PROJECT_VARIABLE, ProjectRequest};
 use super::{environment, paths};
@@ -37,23 +37,25 @@ pub(super) fn collect(
     jaco: Option<&Node>,
     request: &ProjectRequest,
 ) -> Option<Variables> {
-    let mut given = Variables::new();
-    if reader.reading == ParsingMode::Compose {
-        given.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
+    let mut overrides = Variables::new();
+    if reader.parsing_mode == ParsingMode::Compose {
+        overrides.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
     }
     let mut variables = Variables::new();
-    let files = files(reader, jaco, request, &given)?;
+    let files = files(reader, jaco, request, &overrides)?;
     let last = files.last().map_or_else(|| default_file(reader), |(path, _)| path.clone());
-    let is_read_as_named = !request.is_preview || request.env_files.contains(&last) || last.ends_with(PREVIEW_SUFFIX);
-    reader.interpolator.suggested_env_file = if is_read_as_named { last } else { format!("{last}{PREVIEW_SUFFIX}") };
+    let is_read_without_suffix =
+        !request.is_preview || request.env_files.contains(&last) || last.ends_with(PREVIEW_SUFFIX);
+    reader.interpolator.suggested_env_file =
+        if is_read_without_suffix { last } else { format!("{last}{PREVIEW_SUFFIX}") };
     for (path, at) in files {
-        let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.select_env_file(&path) };
-        let Some(path) = chosen else { continue };
-        let outer = |name: &str| given.get(name).or_else(|| variables.get(name)).cloned();
-        let read = environment::read_variables(reader, &path, at.as_ref(), &outer)?;
-        variables.extend(read);
+        let selected_path = if request.env_files.contains(&path) { Some(path) } else { reader.select_env_file(&path) };
+        let Some(path) = selected_path else { continue };
+        let override_lookup = |name: &str| overrides.get(name).or_else(|| variables.get(name)).cloned();
+        let file_variables = environment::read_variables(reader, &path, at.as_ref(), &override_lookup)?;
+        variables.extend(file_variables);
     }
-    variables.extend(given.into_iter().chain(request.variables.clone()));
+    variables.extend(overrides.into_iter().chain(request.variables.clone()));
     Some(variables)
 }
 
@@ -67,7 +69,7 @@ fn files(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
     request: &ProjectRequest,
-    given: &Variables,
+    overrides: &Variables,
 ) -> Option<Vec<(String, Option<Position>)>> {
     let without_positions = |paths: Vec<String>| Some(Vec::from_iter(paths.into_iter().map(|path| (path, None))));
     let default = default_file(reader);
@@ -79,17 +81,17 @@ fn files(
     }
     if let Some(node) = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null()) {
         let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
-            reader.diagnostics.push(located(node.mismatch("a file path"), "environment"));
+            reader.diagnostics.push(with_field(node.mismatch("a file path"), "environment"));
             return None;
         };
         let directory = paths::directory(request.jaco_path.as_deref().unwrap_or_default());
         return Some(vec![(paths::join(directory, path), Some(node.at.clone()))]);
     }
-    let named = list(given, ENV_FILES, ",");
-    if !named.is_empty()
-        || given.get(NO_ENV_FILE).is_some_and(|text| matches!(text.to_lowercase().as_str(), "1" | "true"))
+    let listed_files = list(overrides, ENV_FILES, ",");
+    if !listed_files.is_empty()
+        || overrides.get(NO_ENV_FILE).is_some_and(|text| matches!(text.to_lowercase().as_str(), "1" | "true"))
     {
-        return without_positions(named);
+        return without_positions(listed_files);
     }
     if request.is_preview {
         return without_positions(vec![default]);

@@ -11,10 +11,10 @@ use saphyr_parser::Tag;
 use super::budget::Budget;
 use super::node::{Entry, MergeTag, Node, Scalar, Value};
 use super::position::Position;
-use crate::diagnostic::{Diagnostic, MAX_PROBLEMS, Severity};
+use crate::diagnostic::{Diagnostic, MAX_STEP_DIAGNOSTICS, Severity};
 
 /// The position, anchor and tag of an event.
-pub(super) struct Tagged<'a> {
+pub(super) struct EventProperties<'a> {
     /// The position where the event starts.
     pub(super) at: Position,
     /// The parser's anchor ID, or 0 if there is no anchor.
@@ -30,7 +30,7 @@ enum TagKind {
     Text,
     /// The scalar's type is inferred from its text, even if it is quoted.
     Typed,
-    Nothing,
+    Ignored,
 }
 
 struct Frame {
@@ -126,33 +126,38 @@ impl Builder {
         self.value(node, plain)
     }
 
-    pub(super) fn scalar(&mut self, text: String, plain: bool, tagged: Tagged<'_>) -> Result<(), Box<Diagnostic>> {
-        self.charge(Size { nodes: 1, bytes: text.len() }, &tagged.at)?;
-        let (plain, tag) = match self.tag_kind(&tagged) {
+    pub(super) fn scalar(
+        &mut self,
+        text: String,
+        plain: bool,
+        properties: EventProperties<'_>,
+    ) -> Result<(), Box<Diagnostic>> {
+        self.charge(Size { nodes: 1, bytes: text.len() }, &properties.at)?;
+        let (plain, tag) = match self.tag_kind(&properties) {
             TagKind::Merge(tag) => (plain, tag),
             TagKind::Text => (false, MergeTag::None),
             TagKind::Typed => (true, MergeTag::None),
-            TagKind::Nothing => (plain, MergeTag::None),
+            TagKind::Ignored => (plain, MergeTag::None),
         };
         let size = Size { nodes: 1, bytes: text.len() };
         let scalar = Scalar { text, plain, interpolated: false };
-        let node = Node { value: Value::Scalar(scalar), at: tagged.at, tag };
-        self.store_anchor(tagged.anchor, &node, size, plain)?;
+        let node = Node { value: Value::Scalar(scalar), at: properties.at, tag };
+        self.store_anchor(properties.anchor, &node, size, plain)?;
         self.value(node, plain)
     }
 
-    pub(super) fn open(&mut self, map: bool, tagged: Tagged<'_>) -> Result<(), Box<Diagnostic>> {
+    pub(super) fn open(&mut self, map: bool, properties: EventProperties<'_>) -> Result<(), Box<Diagnostic>> {
         if self.frames.len() >= self.budget.depth {
-            return Err(self.too_deep(&tagged.at));
+            return Err(self.too_deep(&properties.at));
         }
         let start = self.size;
-        self.charge(Size { nodes: 1, bytes: 0 }, &tagged.at)?;
-        let tag = match self.tag_kind(&tagged) {
+        self.charge(Size { nodes: 1, bytes: 0 }, &properties.at)?;
+        let tag = match self.tag_kind(&properties) {
             TagKind::Merge(tag) => tag,
-            TagKind::Text | TagKind::Typed | TagKind::Nothing => MergeTag::None,
+            TagKind::Text | TagKind::Typed | TagKind::Ignored => MergeTag::None,
         };
         let content = if map { Content::Map { entries: Vec::new(), key: None } } else { Content::List(Vec::new()) };
-        self.frames.push(Frame { at: tagged.at, anchor: tagged.anchor, tag, content, start });
+        self.frames.push(Frame { at: properties.at, anchor: properties.anchor, tag, content, start });
         Ok(())
     }
 
@@ -254,7 +259,7 @@ impl Builder {
         if !field.is_empty() {
             diagnostic = diagnostic.field(field);
         }
-        if self.problems.len() < MAX_PROBLEMS {
+        if self.problems.len() < MAX_STEP_DIAGNOSTICS {
             self.problems.push(diagnostic);
         }
     }
@@ -266,7 +271,7 @@ impl Builder {
         for MapEntry { entry, .. } in &entries {
             if let Some(first) = seen.get(&entry.key) {
                 // Stop early, because each further error would build a path that copies all of its parent keys.
-                if self.problems.len() >= MAX_PROBLEMS {
+                if self.problems.len() >= MAX_STEP_DIAGNOSTICS {
                     break;
                 }
                 let path = self.path();
@@ -325,13 +330,13 @@ impl Builder {
         }
     }
 
-    fn tag_kind(&mut self, tagged: &Tagged<'_>) -> TagKind {
-        let Some(tag) = tagged.tag else { return TagKind::Nothing };
+    fn tag_kind(&mut self, properties: &EventProperties<'_>) -> TagKind {
+        let Some(tag) = properties.tag else { return TagKind::Ignored };
         if tag.is_yaml_core_schema() {
             match tag.suffix.as_str() {
                 "str" => return TagKind::Text,
                 "null" | "bool" | "int" | "float" => return TagKind::Typed,
-                "map" | "seq" | "merge" => return TagKind::Nothing,
+                "map" | "seq" | "merge" => return TagKind::Ignored,
                 _ => {}
             }
         }
@@ -343,8 +348,8 @@ impl Builder {
             _ => {
                 let message = format!("unsupported YAML tag {}; remove it", super::quote(&text));
                 let path = self.path();
-                self.invalid(message, &tagged.at, &path);
-                TagKind::Nothing
+                self.invalid(message, &properties.at, &path);
+                TagKind::Ignored
             }
         }
     }

@@ -4,7 +4,7 @@
 //! could interpret it as another type. The output is deterministic.
 
 use super::node::{Node, Value};
-use super::scalar::{Core, looks_typed, resolve};
+use super::scalar::{CoreType, looks_typed, resolve};
 
 /// Longer keys use the explicit `? ` syntax, because YAML limits implicit keys to 1024 characters.
 const MAX_IMPLICIT_KEY_CHARS: usize = 120;
@@ -24,15 +24,15 @@ pub fn emit(node: &Node) -> String {
 
 /// Returns whether two trees have the same structure, and scalars with the same text and type. Positions, merge tags
 /// and the `interpolated` flag are ignored.
-pub fn same(a: &Node, b: &Node) -> bool {
+pub fn is_equivalent(a: &Node, b: &Node) -> bool {
     match (&a.value, &b.value) {
         (Value::Scalar(a), Value::Scalar(b)) => {
-            let typed = |plain: bool, text: &str| if plain { resolve(text) } else { Core::String };
+            let typed = |plain: bool, text: &str| if plain { resolve(text) } else { CoreType::String };
             a.text == b.text && typed(a.plain, &a.text) == typed(b.plain, &b.text)
         }
-        (Value::List(a), Value::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
+        (Value::List(a), Value::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_equivalent(a, b)),
         (Value::Map(a), Value::Map(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.key == b.key && same(&a.value, &b.value))
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.key == b.key && is_equivalent(&a.value, &b.value))
         }
         (Value::Scalar(_) | Value::List(_) | Value::Map(_), _) => false,
     }
@@ -118,7 +118,7 @@ fn inline(out: &mut String, node: &Node) {
 
 fn scalar(out: &mut String, node: &Node) {
     let Value::Scalar(scalar) = &node.value else { return };
-    if scalar.plain && resolve(&scalar.text) != Core::String {
+    if scalar.plain && resolve(&scalar.text) != CoreType::String {
         out.push_str(&scalar.text);
     } else {
         text(out, &scalar.text);

@@ -7,7 +7,7 @@ use jaco_types::ErrorCode;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle};
 
 use super::budget::Budget;
-use super::build::{Builder, Tagged};
+use super::build::{Builder, EventProperties};
 use super::node::Node;
 use super::position::Position;
 use super::quirks::{Padding, Quirk};
@@ -26,7 +26,7 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
     let text = with_line_feeds(text);
     let mut text = Cow::Borrowed(decode(&file, &text, budget).map_err(|diagnostic| vec![*diagnostic])?);
     let mut padding = Padding::new();
-    let mut work_left = MAX_REPAIR_BYTES;
+    let mut repair_bytes_left = MAX_REPAIR_BYTES;
     let mut last_repair = None;
     loop {
         let mut builder = Builder::new(Arc::clone(&file), budget);
@@ -40,8 +40,10 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
                     return Err(vec![*diagnostic]);
                 }
                 // A repair costs reparsing up to `index`, plus copying the text, which is about 30 times faster.
-                let Some(left) = work_left.checked_sub(index + text.len() / 32) else { return Err(vec![*diagnostic]) };
-                work_left = left;
+                let Some(left) = repair_bytes_left.checked_sub(index + text.len() / 32) else {
+                    return Err(vec![*diagnostic]);
+                };
+                repair_bytes_left = left;
                 let Some(repaired) = quirk.repair(&text, index, line, &mut padding) else {
                     return Err(vec![*diagnostic]);
                 };
@@ -132,8 +134,8 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
     let mut documents = 0usize;
     let position_of = |builder: &Builder, marker: &Marker| {
         let line = marker.line().max(1);
-        let moved = padding.get(&line).copied().unwrap_or_default();
-        builder.position(line, (marker.col() + 1).saturating_sub(moved).max(1))
+        let inserted_columns = padding.get(&line).copied().unwrap_or_default();
+        builder.position(line, (marker.col() + 1).saturating_sub(inserted_columns).max(1))
     };
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| {
@@ -164,11 +166,15 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
             }
             Event::Alias(anchor) => builder.alias(anchor, &at)?,
             Event::Scalar(text, style, anchor, tag) => {
-                let tagged = Tagged { at, anchor, tag: tag.as_deref() };
+                let tagged = EventProperties { at, anchor, tag: tag.as_deref() };
                 builder.scalar(text.into_owned(), style == ScalarStyle::Plain, tagged)?;
             }
-            Event::SequenceStart(anchor, tag) => builder.open(false, Tagged { at, anchor, tag: tag.as_deref() })?,
-            Event::MappingStart(anchor, tag) => builder.open(true, Tagged { at, anchor, tag: tag.as_deref() })?,
+            Event::SequenceStart(anchor, tag) => {
+                builder.open(false, EventProperties { at, anchor, tag: tag.as_deref() })?
+            }
+            Event::MappingStart(anchor, tag) => {
+                builder.open(true, EventProperties { at, anchor, tag: tag.as_deref() })?
+            }
             Event::SequenceEnd | Event::MappingEnd => builder.close()?,
         }
     }

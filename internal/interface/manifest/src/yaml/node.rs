@@ -248,10 +248,10 @@ impl Scalar {
     fn kind(&self) -> &'static str {
         match super::scalar::resolve(&self.text) {
             _ if !self.plain => "a string",
-            super::scalar::Core::Null => "null",
-            super::scalar::Core::Bool => "a boolean",
-            super::scalar::Core::Integer | super::scalar::Core::Float => "a number",
-            super::scalar::Core::String => "a string",
+            super::scalar::CoreType::Null => "null",
+            super::scalar::CoreType::Bool => "a boolean",
+            super::scalar::CoreType::Integer | super::scalar::CoreType::Float => "a number",
+            super::scalar::CoreType::String => "a string",
         }
     }
 }

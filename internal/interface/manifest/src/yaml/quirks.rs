@@ -50,7 +50,7 @@ impl Quirk {
                 if breaks == 0 || !ends_value || pad.saturating_mul(breaks) > MAX_PADDING {
                     return None;
                 }
-                (1..=breaks).for_each(|further| *padding.entry(line + further).or_default() += pad);
+                (1..=breaks).for_each(|line_offset| *padding.entry(line + line_offset).or_default() += pad);
                 Some(format!("{before}{}{after}", quoted.replace('\n', &format!("\n{}", " ".repeat(pad)))))
             }
             Quirk::CommentWithoutSpace => rest.starts_with('#').then(|| format!("{before} {rest}")),

@@ -2,7 +2,7 @@
 
 /// The types of the core schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Core {
+pub(super) enum CoreType {
     Null,
     Bool,
     Integer,
@@ -11,17 +11,17 @@ pub(super) enum Core {
 }
 
 /// Returns the type of a plain scalar with this text.
-pub(super) fn resolve(text: &str) -> Core {
+pub(super) fn resolve(text: &str) -> CoreType {
     if is_null(text) {
-        return Core::Null;
+        return CoreType::Null;
     }
     if matches!(text, "true" | "True" | "TRUE" | "false" | "False" | "FALSE") {
-        return Core::Bool;
+        return CoreType::Bool;
     }
     if is_integer(text) {
-        return Core::Integer;
+        return CoreType::Integer;
     }
-    if is_float(text) { Core::Float } else { Core::String }
+    if is_float(text) { CoreType::Float } else { CoreType::String }
 }
 
 /// Returns whether a plain scalar with this text is null.
@@ -88,7 +88,7 @@ pub fn quote(text: &str) -> String {
 /// Returns whether a string must be quoted so that no YAML 1.1 or 1.2 parser interprets it as another type.
 pub(super) fn looks_typed(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
-    resolve(text) != Core::String
+    resolve(text) != CoreType::String
         || matches!(lower.as_str(), "y" | "n" | "yes" | "no" | "on" | "off" | "true" | "false" | "null" | "<<" | "=")
         || lower.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.'))
 }

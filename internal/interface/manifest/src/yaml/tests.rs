@@ -334,7 +334,7 @@ mod properties {
         fn loading_yaml_like_text_never_panics(text in "[a-c:\\-\\[\\]{}&*!|>'\"%@#?,<~ \n\t\r.0-2\\\\x]{0,120}") {
             if let Ok(node) = load("x", text.as_bytes(), Budget::default()) {
                 let again = load("x", emit(&node).as_bytes(), Budget::default()).unwrap();
-                prop_assert!(same(&node, &again), "{node:?}\n{}\n{again:?}", emit(&node));
+                prop_assert!(is_equivalent(&node, &again), "{node:?}\n{}\n{again:?}", emit(&node));
             }
         }
 
@@ -343,7 +343,7 @@ mod properties {
             let text = emit(&node);
             let again = load("x", text.as_bytes(), Budget::default());
             prop_assert!(again.is_ok(), "{text}\n{again:?}");
-            prop_assert!(same(&node, &again.unwrap()), "{text}");
+            prop_assert!(is_equivalent(&node, &again.unwrap()), "{text}");
         }
     }
 }

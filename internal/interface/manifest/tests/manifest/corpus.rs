@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use jaco_manifest::model::Options;
 use jaco_manifest::{
-    Checked, Diagnostic, Disk, Files, ProjectRequest, ReadError, Severity, SourceNames, check, resolve,
+    CheckedProject, Diagnostic, Disk, Files, ProjectRequest, ReadError, Severity, SourceNames, check, resolve,
 };
 use jaco_types::ErrorCode;
 
@@ -80,7 +80,7 @@ impl Corpus {
 
     /// Reads and validates one file with a minimal `jaco.yaml`. All profiles are active, so that every service is
     /// validated.
-    fn check_file(&self, row: &Row) -> Checked {
+    fn check_file(&self, row: &Row) -> CheckedProject {
         let directory = row.path.rsplit_once('/').map(|(directory, _)| format!("{directory}/")).unwrap_or_default();
         let disk = Disk::new(self.root.join(&row.repository));
         let mut environment = disk.read(&format!("{directory}.env")).unwrap_or_default();
@@ -177,7 +177,7 @@ fn result_tag(diagnostic: &Diagnostic) -> String {
     }
 }
 
-fn results_of(checked: &Checked) -> BTreeSet<String> {
+fn results_of(checked: &CheckedProject) -> BTreeSet<String> {
     verdicts(checked.resolution.spec.is_some(), checked.resolution.diagnostics.iter())
 }
 

@@ -31,11 +31,11 @@ pub(super) fn arrows(at: impl Iterator<Item = usize>, points: usize) -> Option<S
 
 /// Draws the time axis: times of day, or dates if the period spans several days.
 pub(super) fn axis(start_ms: u64, step_ms: u64, points: usize) -> String {
-    let shown = if step_ms * AXIS_COLUMNS as u64 >= 86_400_000 { 5..10 } else { 11..16 };
+    let label_range = if step_ms * AXIS_COLUMNS as u64 >= 86_400_000 { 5..10 } else { 11..16 };
     let mut axis = String::new();
     for point in (0..points).step_by(AXIS_COLUMNS) {
         let time = timestamp_seconds(start_ms + point as u64 * step_ms);
-        let label = format!("|{}", time.get(shown.clone()).unwrap_or_default());
+        let label = format!("|{}", time.get(label_range.clone()).unwrap_or_default());
         if point + label.len() <= points {
             axis += &format!("{label:<AXIS_COLUMNS$}");
         }

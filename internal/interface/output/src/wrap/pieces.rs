@@ -38,8 +38,8 @@ pub(super) fn pieces(line: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     loop {
         let run = enclosed(rest, '`').or_else(|| quoted_value(rest)).or_else(|| bare_command(pieces.last(), rest));
-        let Some((whole, after)) = rest.split_at_checked(run.unwrap_or(1)) else { return pieces };
-        pieces.push(joined(whole));
+        let Some((piece_words, after)) = rest.split_at_checked(run.unwrap_or(1)) else { return pieces };
+        pieces.push(joined(piece_words));
         rest = after;
     }
 }
@@ -67,11 +67,11 @@ fn joined(words: &[Piece]) -> Piece {
 /// no span starts there, or if it is never closed.
 fn enclosed(words: &[Piece], delimiter: char) -> Option<usize> {
     let has_odd_delimiters = |word: &Piece| word.text.matches(delimiter).count() % 2 == 1;
-    let (first, others) = words.split_first()?;
+    let (first, following) = words.split_first()?;
     if !has_odd_delimiters(first) {
         return None;
     }
-    Some(others.iter().position(has_odd_delimiters)? + 2)
+    Some(following.iter().position(has_odd_delimiters)? + 2)
 }
 
 /// Returns the number of words in the double-quoted value at the start of `words`.
@@ -80,29 +80,29 @@ fn quoted_value(words: &[Piece]) -> Option<usize> {
     (joined(words.get(..count)?).width() <= MAX_VALUE_WIDTH).then_some(count)
 }
 
-/// Returns the number of words in the command without backticks at the start of `words`. `before` is the preceding
+/// Returns the number of words in the command without backticks at the start of `words`. `previous` is the preceding
 /// piece.
-fn bare_command(before: Option<&Piece>, words: &[Piece]) -> Option<usize> {
-    let (program, others) = words.split_first()?;
-    if !begins_command(before, program) {
+fn bare_command(previous: Option<&Piece>, words: &[Piece]) -> Option<usize> {
+    let (executable, following) = words.split_first()?;
+    if !begins_command(previous, executable) {
         return None;
     }
-    let arguments = words.iter().zip(others).take_while(|(word, next)| !command_ends_between(word, next));
+    let arguments = words.iter().zip(following).take_while(|(word, next)| !command_ends_between(word, next));
     Some(1 + arguments.count())
 }
 
 /// Whether a word is one of the executables, in a position where a command can start. In "the user jaco", it is only a
 /// name.
-fn begins_command(before: Option<&Piece>, word: &Piece) -> bool {
+fn begins_command(previous: Option<&Piece>, word: &Piece) -> bool {
     if let Some((_, after_parenthesis)) = word.text.split_once('(') {
         return EXECUTABLES.contains(&after_parenthesis);
     }
-    let begins_line = before.is_none();
-    let is_announced = before.is_some_and(announces_command);
-    EXECUTABLES.contains(&word.text.as_str()) && (begins_line || word.begins_column() || is_announced)
+    let begins_line = previous.is_none();
+    let is_introduced = previous.is_some_and(introduces_command);
+    EXECUTABLES.contains(&word.text.as_str()) && (begins_line || word.begins_column() || is_introduced)
 }
 
-fn announces_command(word: &Piece) -> bool {
+fn introduces_command(word: &Piece) -> bool {
     word.text.ends_with(':') || BEFORE_COMMAND.contains(&word.text.as_str())
 }
 

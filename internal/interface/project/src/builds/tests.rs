@@ -28,7 +28,7 @@ fn with_project<T>(script: &str, keys: &str, inspect: impl FnOnce(Project<'_>) -
 }
 
 fn context(script: &str, build: &str) -> Result<Arc<Context>, UserError> {
-    let all = with_project(script, &format!("build: {build}"), |project| contexts(project, &BuildChoices::default()));
+    let all = with_project(script, &format!("build: {build}"), |project| contexts(project, &BuildOptions::default()));
     Ok(all?.remove("a").unwrap().context.unwrap())
 }
 
@@ -86,7 +86,7 @@ fn an_invalid_context_is_rejected_with_a_suggested_fix() {
 #[test]
 fn a_service_with_an_image_is_built_only_on_request() {
     let count = |build: &str, all| {
-        let choices = BuildChoices { all, ..Default::default() };
+        let choices = BuildOptions { all, ..Default::default() };
         with_project("", &format!("image: x, build: {build}"), |project| {
             contexts(project, &choices).map(|all| all.len())
         })
@@ -104,7 +104,7 @@ fn build_secrets_may_total_exactly_the_limit() {
             MAX_SECRET_BYTES - 1
         );
         let secrets = with_project(&script, "build: {secrets: [a, b]}", |project| {
-            build_secrets(project, project.spec.services["a"].build.as_ref().unwrap(), &BuildChoices::default())
+            build_secrets(project, project.spec.services["a"].build.as_ref().unwrap(), &BuildOptions::default())
         });
         let error_code = secrets.err().map(|error| error.code);
         assert_eq!(error_code, (!is_allowed).then_some(jaco_types::ErrorCode::RequestTooLarge));
@@ -121,7 +121,7 @@ fn secrets_and_arguments_take_their_values_from_files_and_variables() {
         with_project(&script, "build: {secrets: [a, {source: b, target: id}], args: [C]}", |project| {
             let build = project.spec.services["a"].build.as_ref().unwrap();
             assert_eq!(build.args["C"].reveal(), "three");
-            build_secrets(project, build, &BuildChoices::default())
+            build_secrets(project, build, &BuildOptions::default())
         })
     };
     let expected = [("a".to_owned(), b"one".to_vec()), ("id".to_owned(), b"two".to_vec())];
@@ -137,7 +137,7 @@ fn an_additional_context_is_filtered_separately_and_affects_the_digest() {
              echo 'secrets: {{key: {{file: lib/key}}}}' >>compose.yml; {more}"
         );
         let build = "build: {context: app, secrets: [key], additional_contexts: {lib: lib}}";
-        with_project(&script, build, |project| contexts(project, &BuildChoices::default()))
+        with_project(&script, build, |project| contexts(project, &BuildOptions::default()))
             .unwrap()
             .remove("a")
             .unwrap()
@@ -169,8 +169,9 @@ fn the_images_of_other_services_are_found_wherever_the_target_names_them() {
             "printf '%s\\n' '{dockerfile}' >Dockerfile; echo \"services: {{a: {{build: {build}}}, \
              b: {{image: base, build: .}}, c: {{build: .}}, d: {{image: pulled}}}}\" >compose.yml"
         );
-        let all = with_project(&script, "", |project| contexts(project, &BuildChoices::default())).unwrap();
-        let found = Vec::from_iter(all["a"].bases.iter().map(|(name, service)| format!("{name}={service}")));
+        let all = with_project(&script, "", |project| contexts(project, &BuildOptions::default())).unwrap();
+        let found =
+            Vec::from_iter(all["a"].base_image_services.iter().map(|(name, service)| format!("{name}={service}")));
         assert_eq!(found.join(" "), expected, "{dockerfile}");
     }
 }

@@ -48,17 +48,17 @@ const IGNORED: &str = "mkdir .git d; echo d >.gitignore; touch d/x";
 fn each_path_is_classified_by_the_documented_rules() {
     let secret = "echo P=1 >.env; touch f; echo 'secrets: {p: {environment: P}}' >>compose.yml";
     for (script, volumes, becomes, files) in [
-        ("touch f", "./f:/f:ro", Becomes::File, 1),
-        ("touch f", "./f:/f", Becomes::FilePerReplica, 1),
-        (IGNORED, "./d:/d:ro", Becomes::Files, 1),
-        ("mkdir d; touch d/x d/y d/z.log; echo '*.log' >.jacoignore", "./d:/d", Becomes::SeededVolume, 2),
-        ("", "./conf.d:/d", Becomes::Volume, 0),
+        ("touch f", "./f:/f:ro", Representation::File, 1),
+        ("touch f", "./f:/f", Representation::FilePerReplica, 1),
+        (IGNORED, "./d:/d:ro", Representation::Files, 1),
+        ("mkdir d; touch d/x d/y d/z.log; echo '*.log' >.jacoignore", "./d:/d", Representation::SeededVolume, 2),
+        ("", "./conf.d:/d", Representation::Volume, 0),
         // The two manifests and `f`, but not `.env`.
-        (secret, ".:/d:ro], secrets: [p", Becomes::Files, 3),
-        ("mkdir ../.git; touch ../f", "../f:/f:ro", Becomes::File, 1),
+        (secret, ".:/d:ro], secrets: [p", Representation::Files, 3),
+        ("mkdir ../.git; touch ../f", "../f:/f:ro", Representation::File, 1),
     ] {
         let line = planned(script, volumes, &Choices::default());
-        assert_eq!((line.becomes, line.files), (becomes, files), "{script}");
+        assert_eq!((line.representation, line.files), (becomes, files), "{script}");
     }
 }
 
@@ -70,19 +70,19 @@ fn what_looks_like_live_data_is_not_sent() {
         ("mkdir .git d; echo '*.ibd' >.gitignore; echo >d/my.cnf; seq 9 >d/t.ibd", "ignores most of it (d/t.ibd"),
         ("mkdir d; truncate -s 1T d/sparse", "(d/sparse "),
     ] {
-        let becomes = planned(script, "./d:/d", &Choices::default()).becomes;
-        assert!(matches!(&becomes, Becomes::NotSent(why) if why.contains(expected)), "{script}: {becomes:?}");
+        let becomes = planned(script, "./d:/d", &Choices::default()).representation;
+        assert!(matches!(&becomes, Representation::NotSent(why) if why.contains(expected)), "{script}: {becomes:?}");
     }
 }
 
 #[test]
 fn choices_copy_or_skip_live_data_and_allow_outside_files() {
     let copy = Choices { copy_data: vec!["d/".to_owned()], ..Choices::default() };
-    assert!(matches!(planned(IGNORED, "./d:/d", &copy).becomes, Becomes::CopiedVolume(1..)));
+    assert!(matches!(planned(IGNORED, "./d:/d", &copy).representation, Representation::CopiedVolume(1..)));
     let empty = Choices { empty_data: vec!["./d".to_owned()], ..Choices::default() };
-    assert_eq!(planned(IGNORED, "./d:/d", &empty).becomes, Becomes::EmptiedVolume);
+    assert_eq!(planned(IGNORED, "./d:/d", &empty).representation, Representation::EmptiedVolume);
     let outside = Choices { allow_outside: true, ..Choices::default() };
-    assert_eq!(planned("touch ../f", "../f:/f:ro", &outside).becomes, Becomes::File);
+    assert_eq!(planned("touch ../f", "../f:/f:ro", &outside).representation, Representation::File);
 }
 
 #[test]

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use jaco_manifest::project_paths::{normalize, relative_to};
 use jaco_types::{BlobId, ProjectMount};
 
-use super::{Scanner, is_named_like_a_file};
+use super::{Scanner, looks_like_file_name};
 use crate::error::{InUse, LiveData, Problem, ProjectError, invalid};
 use crate::local::is_tracked;
-use crate::plan::{Becomes, Choices, Found, PlanEntry};
+use crate::plan::{Choices, PlanEntry, Representation, ScannedPath};
 use crate::tree::{Tree, pack_data};
 
 /// Files whose only purpose is to keep an empty directory in Git.
@@ -54,36 +54,37 @@ impl Choice {
 impl Scanner<'_> {
     /// Returns whether the path is a directory that a service writes to, directly or through a mount of a parent
     /// directory.
-    pub(super) fn is_volume(&self, path: &str, all: &BTreeMap<&str, Vec<&ProjectMount>>) -> bool {
-        let mut reaching = all
+    pub(super) fn is_volume(&self, path: &str, mounts_by_path: &BTreeMap<&str, Vec<&ProjectMount>>) -> bool {
+        let mut covering_mounts = mounts_by_path
             .iter()
             .filter(|(outer, _)| **outer == path || relative_to(path, outer).is_some())
             .flat_map(|(_, mounts)| mounts);
-        let mut names = all.get(path).into_iter().flatten().map(|mount| mount.target.as_str()).chain([path]);
-        reaching.any(|mount| !mount.read_only)
+        let mut names = mounts_by_path.get(path).into_iter().flatten().map(|mount| mount.target.as_str()).chain([path]);
+        covering_mounts.any(|mount| !mount.read_only)
             && self
                 .dirs
                 .locate(path)
                 .metadata()
-                .map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
+                .map_or_else(|_| !names.any(looks_like_file_name), |scanned| scanned.is_dir())
     }
 
     /// Returns whether an argument refers to this path, either as in the compose file or relative to the current
     /// directory.
-    fn refers_to(&self, given: &str, path: &str) -> bool {
-        normalize(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.dirs.locate(path))
+    fn refers_to(&self, argument: &str, path: &str) -> bool {
+        normalize(argument) == path
+            || Path::new(argument).canonicalize().is_ok_and(|argument| argument == self.dirs.locate(path))
     }
 
     /// Returns an error for each directory in the choices that is not one of `volumes`.
     pub(super) fn choices_without_volume(&self, volumes: &[&str]) -> Vec<ProjectError> {
-        let named = Choice::ALL.into_iter().flat_map(|choice| choice.directories(self.choices));
-        let unknown = named.filter(|given| !volumes.iter().any(|path| self.refers_to(given, path)));
-        unknown.map(|given| ProjectError::NoSuchVolume { given: given.clone() }).collect()
+        let arguments = Choice::ALL.into_iter().flat_map(|choice| choice.directories(self.choices));
+        let unknown = arguments.filter(|argument| !volumes.iter().any(|path| self.refers_to(argument, path)));
+        unknown.map(|argument| ProjectError::NoSuchVolume { argument: argument.clone() }).collect()
     }
 
     fn choice_for(&self, path: &str) -> Result<Option<Choice>, ProjectError> {
         let applies =
-            |choice: &Choice| choice.directories(self.choices).iter().any(|given| self.refers_to(given, path));
+            |choice: &Choice| choice.directories(self.choices).iter().any(|argument| self.refers_to(argument, path));
         match Vec::from_iter(Choice::ALL.into_iter().filter(applies))[..] {
             [] => Ok(None),
             [only] => Ok(Some(only)),
@@ -105,62 +106,63 @@ impl Scanner<'_> {
         }
         match choice {
             Some(Choice::CopyData) => self.copy_data(path)?,
-            Some(Choice::EmptyData) => self.record(path, Found::EmptiedData, Becomes::EmptiedVolume),
-            Some(Choice::KeepFiles) => self.plan_seed(path, Found::KeptSeed)?,
-            Some(Choice::MergeFiles) | None => self.plan_seed(path, Found::Seed)?,
+            Some(Choice::EmptyData) => self.record(path, ScannedPath::EmptiedData, Representation::EmptiedVolume),
+            Some(Choice::KeepFiles) => self.plan_seed(path, ScannedPath::KeptSeed)?,
+            Some(Choice::MergeFiles) | None => self.plan_seed(path, ScannedPath::Seed)?,
         }
         Ok(())
     }
 
     /// Plans a writable directory as a seed, unless it is missing or looks like live data. `scanned` wraps the seed's
     /// blob ID.
-    fn plan_seed(&mut self, path: &str, found: fn(BlobId) -> Found) -> Result<(), ProjectError> {
+    fn plan_seed(&mut self, path: &str, scanned: fn(BlobId) -> ScannedPath) -> Result<(), ProjectError> {
         if self.dirs.is_missing(path) {
-            self.record(path, Found::Nothing, Becomes::Volume);
+            self.record(path, ScannedPath::Missing, Representation::Volume);
             return Ok(());
         }
-        if self.dirs.is_untracked(&self.dirs.locate_named(path)?) {
-            self.record(path, Found::EmptiedData, Becomes::EmptiedVolume);
+        if self.dirs.is_untracked(&self.dirs.locate_explicit(path)?) {
+            self.record(path, ScannedPath::EmptiedData, Representation::EmptiedVolume);
             return Ok(());
         }
         match self.seed_unless_live(&self.dirs.locate_allowed(path)?) {
             Ok(tree) => {
-                let becomes = if tree.files().next().is_none() { Becomes::Volume } else { Becomes::SeededVolume };
-                self.add_upload(path, tree, found, becomes);
+                let representation =
+                    if tree.files().next().is_none() { Representation::Volume } else { Representation::SeededVolume };
+                self.add_upload(path, tree, scanned, representation);
             }
-            Err(_) if self.is_preview() => self.record(path, Found::EmptiedData, Becomes::EmptiedVolume),
-            Err(why) => {
-                let found = Found::LiveData(format!("the directory looks like live data, because {why}"));
-                self.record(path, found, Becomes::NotSent(why.to_string()));
+            Err(_) if self.is_preview() => self.record(path, ScannedPath::EmptiedData, Representation::EmptiedVolume),
+            Err(reason) => {
+                let scanned = ScannedPath::LiveData(format!("the directory looks like live data, because {reason}"));
+                self.record(path, scanned, Representation::NotSent(reason.to_string()));
             }
         }
         Ok(())
     }
 
     /// Records a path with no project files to upload.
-    fn record(&mut self, path: &str, found: Found, becomes: Becomes) {
-        self.scan.plan.push(PlanEntry::without_files(path, becomes));
-        self.scan.paths.insert(path.to_owned(), found);
+    fn record(&mut self, path: &str, scanned: ScannedPath, representation: Representation) {
+        self.scan.plan.push(PlanEntry::without_files(path, representation));
+        self.scan.paths.insert(path.to_owned(), scanned);
     }
 
     /// Returns the content of a writable directory, or the reason that it is treated as live data.
     fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, LiveData> {
         let tree = self.list(absolute).map_err(LiveData::Unreadable)?;
         let content = tree.files().filter(|(file, _)| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)));
-        let (ignored, others): (Vec<_>, Vec<_>) =
-            content.partition(|(file, _)| self.git.as_mut().is_some_and(|git| git.matches(file, false)));
-        if others.is_empty() {
+        let (ignored, not_ignored): (Vec<_>, Vec<_>) =
+            content.partition(|(file, _)| self.gitignore.as_mut().is_some_and(|git| git.matches(file, false)));
+        if not_ignored.is_empty() {
             return if ignored.is_empty() { Ok(tree) } else { Err(LiveData::Ignored) };
         }
         let size = |files: &[(PathBuf, u64)]| files.iter().map(|(_, size)| *size).fold(0, u64::saturating_add);
-        if size(&ignored) > size(&others) {
+        if size(&ignored) > size(&not_ignored) {
             return Err(LiveData::MostlyIgnored { largest: self.largest(ignored.into_iter()) });
         }
         if tree.bytes() > self.limit() {
             return Err(LiveData::TooLarge { limit_bytes: self.limit(), largest: self.largest(tree.files()) });
         }
         // Files under version control are not a database, even if a container mounts them.
-        let is_under_version_control = self.git.is_some() && is_tracked(absolute);
+        let is_under_version_control = self.gitignore.is_some() && is_tracked(absolute);
         if !is_under_version_control {
             self.check_unused(absolute).map_err(LiveData::InUse)?;
         }
@@ -171,9 +173,9 @@ impl Scanner<'_> {
     /// containers mount all of `/`.
     fn check_unused(&self, absolute: &Path) -> Result<(), InUse> {
         for (source, container) in self.local_mounts.iter() {
-            let mounts_a_part = source.starts_with(absolute);
-            let mounts_a_parent = absolute.starts_with(source) && source.starts_with(&self.dirs.root);
-            if mounts_a_part || mounts_a_parent {
+            let mounts_subpath = source.starts_with(absolute);
+            let mounts_parent = absolute.starts_with(source) && source.starts_with(&self.dirs.root);
+            if mounts_subpath || mounts_parent {
                 return Err(InUse { container: container.clone() });
             }
         }
@@ -181,10 +183,10 @@ impl Scanner<'_> {
     }
 
     fn copy_data(&mut self, path: &str) -> Result<(), ProjectError> {
-        let absolute = self.dirs.locate_named(path)?;
+        let absolute = self.dirs.locate_explicit(path)?;
         self.check_unused(&absolute).map_err(|in_use| invalid(path, Problem::InUse(in_use)))?;
         let blob = pack_data(&absolute, &self.volumes, &self.secret_files).map_err(|error| invalid(path, error))?;
-        self.record(path, Found::CopiedData(blob.id.clone()), Becomes::CopiedVolume(blob.id.bytes()));
+        self.record(path, ScannedPath::CopiedData(blob.id.clone()), Representation::CopiedVolume(blob.id.bytes()));
         self.scan.blobs.push(blob);
         Ok(())
     }

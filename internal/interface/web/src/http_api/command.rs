@@ -31,19 +31,19 @@ const ENDPOINTS: [(&str, Method, &str); 6] = [
 
 impl Command {
     pub(super) fn read(method: &Method, path: &str, mut options: Options) -> Result<Command, UserError> {
-        let mut words = path.strip_prefix(PREFIX).unwrap_or_default().split('/');
-        let verb = words.next().unwrap_or_default();
-        let names = Vec::from_iter(words);
-        let Some((_, expected, form)) = ENDPOINTS.into_iter().find(|(known, ..)| *known == verb) else {
+        let mut segments = path.strip_prefix(PREFIX).unwrap_or_default().split('/');
+        let verb = segments.next().unwrap_or_default();
+        let names = Vec::from_iter(segments);
+        let Some((_, expected_method, path_syntax)) = ENDPOINTS.into_iter().find(|(known, ..)| *known == verb) else {
             let verbs = ENDPOINTS.map(|(verb, ..)| verb).join(", ");
             return Err(UserError::new(
                 ErrorCode::RouteNotFound,
                 format!("unknown endpoint; {PREFIX} must be followed by one of {verbs}"),
             ));
         };
-        let usage_error = || usage(format!("invalid request; use {expected} {PREFIX}{verb}{form}"));
-        if *method != expected {
-            return Err(usage_error().with(ALLOWED_METHODS, &expected));
+        let usage_error = || usage(format!("invalid request; use {expected_method} {PREFIX}{verb}{path_syntax}"));
+        if *method != expected_method {
+            return Err(usage_error().with(ALLOWED_METHODS, &expected_method));
         }
         // An empty name, such as from an unset variable, must not select all services.
         if names.contains(&"") {
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn an_option_may_be_in_the_query_a_form_or_json() {
-        let expected = read("POST scale/shop/web?replicas=3", "").unwrap();
-        assert!(matches!(&expected, Command::ChangeServices(request) if request.replicas["web"] == 3));
+        let expected_method = read("POST scale/shop/web?replicas=3", "").unwrap();
+        assert!(matches!(&expected_method, Command::ChangeServices(request) if request.replicas["web"] == 3));
         for body in ["replicas=3", r#" {"replicas": 3}"#, r#"{"replicas": "3"}"#] {
-            assert_eq!(read("POST scale/shop/web", body).unwrap(), expected, "{body}");
+            assert_eq!(read("POST scale/shop/web", body).unwrap(), expected_method, "{body}");
         }
     }
 

@@ -8,9 +8,9 @@ use jaco_types::{ErrorCode, UserError};
 use serde_json::Value;
 
 pub(super) struct Options {
-    given: Vec<(String, String)>,
+    unconsumed: Vec<(String, String)>,
     /// The option names that the command supports, for the error message about an unknown option.
-    known: Vec<&'static str>,
+    supported: Vec<&'static str>,
 }
 
 pub(super) fn usage(text: impl Into<String>) -> UserError {
@@ -21,23 +21,23 @@ impl Options {
     /// Parses the options. The body is a JSON object or a form. The content type is ignored, because `curl -d` labels
     /// both as a form.
     pub(super) fn read(query: &str, body: &[u8]) -> Result<Options, UserError> {
-        let mut given: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let mut unconsumed: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let body = body.trim_ascii();
         if body.starts_with(b"{") {
             let object: BTreeMap<String, Value> = serde_json::from_slice(body)
                 .map_err(|error| usage(format!("the request body is not a valid JSON object: {error}")))?;
             let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            given.extend(object.into_iter().map(|(name, value)| (name, text(&value))));
+            unconsumed.extend(object.into_iter().map(|(name, value)| (name, text(&value))));
         } else {
-            given.extend(form_urlencoded::parse(body).into_owned());
+            unconsumed.extend(form_urlencoded::parse(body).into_owned());
         }
-        Ok(Options { given, known: Vec::new() })
+        Ok(Options { unconsumed, supported: Vec::new() })
     }
 
     /// Consumes all values of a repeatable option.
     pub(super) fn all(&mut self, name: &'static str) -> Vec<String> {
-        self.known.push(name);
-        self.given.extract_if(.., |(given, _)| given == name).map(|(_, value)| value).collect()
+        self.supported.push(name);
+        self.unconsumed.extract_if(.., |(unconsumed, _)| unconsumed == name).map(|(_, value)| value).collect()
     }
 
     /// Consumes a single-valued option. An error from `parse` describes the expected value.
@@ -70,8 +70,8 @@ impl Options {
 
     /// Rejects any option that was not consumed.
     pub(super) fn finish(&self) -> Result<(), UserError> {
-        let Some((unknown, _)) = self.given.first() else { return Ok(()) };
-        let known = if self.known.is_empty() { "none".to_owned() } else { self.known.join(", ") };
-        Err(usage(format!("unknown option {unknown:?}; supported options for this request: {known}")))
+        let Some((unknown, _)) = self.unconsumed.first() else { return Ok(()) };
+        let supported = if self.supported.is_empty() { "none".to_owned() } else { self.supported.join(", ") };
+        Err(usage(format!("unknown option {unknown:?}; supported options for this request: {supported}")))
     }
 }

@@ -5,7 +5,9 @@ use jaco_types::UserError;
 use maud::{Markup, html};
 
 use crate::action::Verb;
-use crate::components::{ACTIONS, Row, Tone, empty_state, prose, section, state, table, text, truncation_notice, when};
+use crate::components::{
+    ACTIONS, Row, Tone, empty_state, formatted_message, relative_time, section, state, table, text, truncation_notice,
+};
 use crate::request_context::{RequestContext, UserContext, deadline};
 
 const MAX_ROWS: usize = 200;
@@ -19,24 +21,30 @@ pub(super) async fn load(context: &RequestContext) -> Result<Markup, UserError> 
 fn render(user: &UserContext, list: &v1::AlertList) -> Markup {
     let now_ms = user.now_ms;
     let alert = |alert: &v1::Alert| {
-        let (tone, word) = match alert.is_critical {
+        let (tone, label) = match alert.is_critical {
             _ if alert.is_silenced => (Tone::Off, "silenced"),
             true => (Tone::Bad, "critical"),
             false => (Tone::Warning, "warning"),
         };
         let silence = Verb::Silence { hours: SILENCE_HOURS }.on(&alert.subject);
         let button = html! { @if !alert.is_silenced { (silence.button(user)) } };
-        [prose(&alert.what), state(tone, word), when(alert.since_ms, now_ms), text(alert.told.join(", ")), button]
+        [
+            formatted_message(&alert.what),
+            state(tone, label),
+            relative_time(alert.since_ms, now_ms),
+            text(alert.told.join(", ")),
+            button,
+        ]
     };
     let silence = |silence: &v1::AlertSilence| {
         let button = Verb::EndSilence.on(&silence.subject).button(user);
-        [text(&silence.subject), when(silence.until_ms, now_ms), text(&silence.identity), button]
+        [text(&silence.subject), relative_time(silence.until_ms, now_ms), text(&silence.identity), button]
     };
     let target = |target: &v1::AlertTarget| {
         let condition =
             if target.failure.is_empty() { state(Tone::Good, "no failures") } else { state(Tone::Bad, "failing") };
-        let cells = [text(&target.name), condition, text(&target.service), when(target.added_at_ms, now_ms)];
-        Row { cells, note: (!target.failure.is_empty()).then(|| prose(&target.failure)) }
+        let cells = [text(&target.name), condition, text(&target.service), relative_time(target.added_at_ms, now_ms)];
+        Row { cells, note: (!target.failure.is_empty()).then(|| formatted_message(&target.failure)) }
     };
     html! {
         h1 { "Alerts" }

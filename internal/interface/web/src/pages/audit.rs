@@ -6,14 +6,14 @@ use jaco_proto::v1;
 use jaco_types::{AUDIT_TYPES, UserError};
 use maud::{Markup, html};
 
-use crate::components::{empty_state, pairs, table, text, when};
+use crate::components::{empty_state, pairs, relative_time, table, text};
 use crate::request_context::{RequestContext, deadline};
 use crate::urls;
 
 const MAX_ROWS: usize = 200;
 
 /// Returns the most recent events, newest first. An empty `types` selects all event types.
-pub(super) async fn newest(
+pub(super) async fn recent_events(
     context: &RequestContext,
     types: &[&str],
     limit: usize,
@@ -32,7 +32,7 @@ pub(super) async fn newest(
 
 pub(super) async fn load(context: &RequestContext, kind: &str) -> Result<Markup, UserError> {
     let types = if kind.is_empty() { &[][..] } else { &[kind] };
-    Ok(render(kind, &newest(context, types, MAX_ROWS).await?, context.user.now_ms))
+    Ok(render(kind, &recent_events(context, types, MAX_ROWS).await?, context.user.now_ms))
 }
 
 fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
@@ -41,7 +41,7 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
     let row = |event: &v1::AuditEvent| {
         [
             html! { span.name { (event.r#type.replace('_', " ")) } },
-            when(event.ts_ms, now_ms),
+            relative_time(event.ts_ms, now_ms),
             text(&event.identity),
             pairs(&event.payload),
         ]
@@ -52,7 +52,7 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
             form.joined action="/audit" {
                 select name="type" aria-label="Event type" {
                     option value="" { "All events" }
-                    @for one in types { option value=(one) selected[one == kind] { (one.replace('_', " ")) } }
+                    @for event_type in types { option value=(event_type) selected[event_type == kind] { (event_type.replace('_', " ")) } }
                 }
                 button { "Show" }
             }
@@ -87,7 +87,7 @@ pub(super) fn changes(events: &[v1::AuditEvent], now_ms: u64) -> Markup {
             html! { span.name { (event.r#type.replace('_', " ")) } },
             subject,
             text(&event.identity),
-            when(event.ts_ms, now_ms),
+            relative_time(event.ts_ms, now_ms),
         ]
     };
     table(["Change", "Object", "Identity", "Time"], events.iter().map(row))

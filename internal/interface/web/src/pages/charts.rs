@@ -6,7 +6,7 @@ use jaco_types::UserError;
 use maud::{Markup, html};
 
 use crate::chart::chart;
-use crate::components::{empty_state, prose, truncation_notice};
+use crate::components::{empty_state, formatted_message, truncation_notice};
 use crate::request_context::{RequestContext, deadline};
 use crate::urls::{Query, link};
 
@@ -49,7 +49,7 @@ pub(super) async fn load(context: &RequestContext, selection: &Selection) -> Res
 
 fn render(selection: &Selection, deployments: &[v1::Deployment], history: &v1::UsageHistory) -> Markup {
     let mut subjects =
-        Vec::from_iter(history.curves.chunk_by(|one, next| (&one.kind, &one.name) == (&next.kind, &next.name)));
+        Vec::from_iter(history.curves.chunk_by(|item, next| (&item.kind, &item.name) == (&next.kind, &next.name)));
     // List services first, so that a large number of routes cannot push them off the page.
     subjects.sort_by_key(|curves| curves.first().map(|curve| (curve.kind != "service", &curve.kind)));
     let mut periods = PERIODS;
@@ -68,7 +68,7 @@ fn render(selection: &Selection, deployments: &[v1::Deployment], history: &v1::U
                     input type="hidden" name="period" value=(selection.period.0);
                     select name="deployment" aria-label="Nodes or deployment" {
                         option value="" { "All nodes" }
-                        @for one in deployments { option selected[one.name == selection.deployment] { (one.name) } }
+                        @for item in deployments { option selected[item.name == selection.deployment] { (item.name) } }
                     }
                     button { "Show" }
                 }
@@ -80,7 +80,7 @@ fn render(selection: &Selection, deployments: &[v1::Deployment], history: &v1::U
                 }
             }
         }
-        div { @for (host, reason) in &history.missing { p.notice { "Metrics from " (host) " are unavailable: " (prose(reason)) } } }
+        div { @for (host, reason) in &history.missing { p.notice { "Metrics from " (host) " are unavailable: " (formatted_message(reason)) } } }
         @if subjects.is_empty() { div.card { (empty_state("No metrics for this time range. Each node takes a sample every 10 seconds.", "")) } }
         @for curves in subjects.iter().take(MAX_SUBJECTS) {
             section {

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::revisions;
 use crate::action::{Action, Verb};
-use crate::components::{counted, prose, section};
+use crate::components::{formatted_message, pluralize, section};
 use crate::form;
 use crate::request_context::{RequestContext, deadline};
 
@@ -32,7 +32,8 @@ pub(super) async fn load(context: &RequestContext, action: &Action) -> Result<Ma
         let (name, service) = action.deployment_and_service();
         let request = v1::GetDeploymentRequest { name, ..Default::default() };
         let services = context.client.get_deployment(request, deadline()).await?.services;
-        impact.current_replicas = services.iter().find(|one| one.name == service).map(|one| one.replicas);
+        impact.current_replicas =
+            services.iter().find(|candidate| candidate.name == service).map(|candidate| candidate.replicas);
     }
     Ok(render(action, &id, &impact))
 }
@@ -49,10 +50,10 @@ fn render(action: &Action, id: &v1::RequestId, impact: &Impact) -> Markup {
             p { (action.effect()) }
             @match impact.current_replicas {
                 Some(replicas) if action.verb == (Verb::Scale { replicas }) => p.notice { "The service already has this number of replicas." },
-                Some(replicas) => p { "The service currently has " (counted(replicas as usize, "replica")) "." },
+                Some(replicas) => p { "The service currently has " (pluralize(replicas as usize, "replica")) "." },
                 None => {},
             }
-            @for remark in dry_run.iter().flat_map(|dry_run| &dry_run.remarks) { p.notice { (prose(&remark.message)) } }
+            @for remark in dry_run.iter().flat_map(|dry_run| &dry_run.remarks) { p.notice { (formatted_message(&remark.message)) } }
             p.faint { "Equivalent command:" }
             pre.command { (action.command()) }
             p.buttons {
@@ -62,23 +63,23 @@ fn render(action: &Action, id: &v1::RequestId, impact: &Impact) -> Markup {
         }
         @if let Some(diff) = dry_run.and_then(|dry_run| dry_run.diff.as_ref()) {
             (section("What will change", &revisions::changes(diff)))
-            (consequences(diff))
+            (side_effects(diff))
         }
     }
 }
 
 /// Renders the side effects of a diff. A container may be replaced even if no setting differs, such as after a restart.
-fn consequences(diff: &v1::Diff) -> Markup {
-    let (restarts, more) = diff.restarts.split_at(diff.restarts.len().min(MAX_LISTED_REPLICAS));
+fn side_effects(diff: &v1::Diff) -> Markup {
+    let (restarts, omitted) = diff.restarts.split_at(diff.restarts.len().min(MAX_LISTED_REPLICAS));
     html! {
         @if !diff.jobs.is_empty() { p.notice { "These jobs will run first: " (diff.jobs.join(", ")) } }
         @if !restarts.is_empty() {
             p.notice {
                 "These replicas will be recreated: " (restarts.join(", "))
-                @if !more.is_empty() { ", and " (more.len()) " more" }
+                @if !omitted.is_empty() { ", and " (omitted.len()) " more" }
             }
         }
-        @for (service, why) in &diff.unplaced { p.notice.bad { "Cannot schedule a replica of " (service) ": " (why) } }
+        @for (service, reason) in &diff.unplaced { p.notice.bad { "Cannot schedule a replica of " (service) ": " (reason) } }
     }
 }
 
@@ -86,7 +87,7 @@ fn consequences(diff: &v1::Diff) -> Markup {
 pub(crate) fn done(action: &Action, remarks: &[v1::Remark]) -> Markup {
     html! {
         h1 { (action.verb.label()) " " (action.target) ": done" }
-        div { @for remark in remarks { p.notice { (prose(&remark.message)) } } }
+        div { @for remark in remarks { p.notice { (formatted_message(&remark.message)) } } }
         p.buttons { a.button href=(action.return_url()) { "Continue" } }
     }
 }

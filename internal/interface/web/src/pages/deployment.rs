@@ -9,7 +9,9 @@ use maud::{Markup, html};
 use super::replicas::{self, ReplicaCounts};
 use super::{backups, problems, revisions, routes};
 use crate::action::Verb;
-use crate::components::{ACTIONS, Row, Tone, nothing, outputs, pairs, prose, section, state, table, text, when};
+use crate::components::{
+    ACTIONS, Row, Tone, empty_value, formatted_message, outputs, pairs, relative_time, section, state, table, text,
+};
 use crate::request_context::{RequestContext, UserContext, deadline};
 use crate::urls::{self, link};
 
@@ -34,19 +36,19 @@ fn is_asleep(deployment: &v1::Deployment) -> bool {
 
 pub(super) fn condition(
     deployment: &v1::Deployment,
-    tally: ReplicaCounts,
+    counts: ReplicaCounts,
     status: &v1::StatusResponse,
 ) -> (Tone, &'static str) {
     let mut problems = status.problems.iter().filter(|problem| problem.deployment == deployment.name);
     let is_updating =
         status.rollouts.iter().any(|rollout| rollout.deployment == deployment.name && is_in_progress(rollout));
     match problems.clone().next() {
-        _ if tally.failing > 0 => tally.condition(),
+        _ if counts.failing > 0 => counts.condition(),
         Some(_) if problems.any(|problem| problem.is_critical) => (Tone::Bad, "has a problem"),
         Some(_) => (Tone::Warning, "has a problem"),
         None if is_updating => (Tone::Busy, "updating"),
         None if is_asleep(deployment) => (Tone::Off, "asleep"),
-        None => tally.condition(),
+        None => counts.condition(),
     }
 }
 
@@ -58,8 +60,8 @@ fn render(
 ) -> Markup {
     let deployment = active.deployment.clone().unwrap_or_default();
     let name = deployment.name.as_str();
-    let tally = ReplicaCounts::of(&status.replicas, deployment.unplaced_replicas.values().sum());
-    let (tone, word) = condition(&deployment, tally, status);
+    let counts = ReplicaCounts::of(&status.replicas, deployment.unplaced_replicas.values().sum());
+    let (tone, label) = condition(&deployment, counts, status);
     let is_job = |service: &&v1::Service| status.jobs.iter().any(|job| job.name == service.name);
     let mut services =
         Vec::from_iter(active.services.iter().filter(|service| !is_job(service) && !service.is_template));
@@ -70,13 +72,13 @@ fn render(
     let is_notable =
         |rollout: &&v1::Rollout| rollout.state != RolloutState::Completed.as_str() || !rollout.warning.is_empty();
     // Hide the status details if they have only these keys, which refer to a replica or rollout that is shown below.
-    let has_own_details =
+    let has_extra_details =
         deployment.status_details.keys().any(|key| !["reason", "service", "replica"].contains(&key.as_str()));
     html! {
         header.title {
             div {
                 h1 { (name) }
-                p.facts { (state(tone, word)) span.faint { (tally) " replicas · revision " (deployment.applied_revision) } }
+                p.facts { (state(tone, label)) span.faint { (counts) " replicas · revision " (deployment.applied_revision) } }
             }
             p.buttons {
                 a.button href=(urls::logs(name, "")) { "Logs" }
@@ -92,12 +94,12 @@ fn render(
         div {
             @if let Some(preview) = &deployment.preview {
                 p.notice {
-                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (when(preview.expires_at_ms, user.now_ms)) "."
+                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (relative_time(preview.expires_at_ms, user.now_ms)) "."
                     @if preview.is_asleep { " It is asleep and wakes on a request to one of its URLs." }
                 }
             }
-            @if has_own_details { p.notice { (pairs(&deployment.status_details)) } }
-            @for one in status.rollouts.iter().filter(is_notable) { (rollout(user, one, deployment.applied_revision)) }
+            @if has_extra_details { p.notice { (pairs(&deployment.status_details)) } }
+            @for item in status.rollouts.iter().filter(is_notable) { (rollout(user, item, deployment.applied_revision)) }
         }
         @if active.services.iter().any(|service| service.is_template) {
             p.notice { "This deployment defines templates for " a href="/sandboxes" { "sandboxes" } "." }
@@ -105,7 +107,7 @@ fn render(
         @if !services.is_empty() {
             section {
                 h2 { "Services" }
-                @for one in services { (service(user, &deployment, one, status)) }
+                @for item in services { (service(user, &deployment, item, status)) }
             }
         }
         @if !status.routes.is_empty() { (section("URLs", &routes::list(&status.routes))) }
@@ -134,7 +136,7 @@ fn rollout(user: &UserContext, rollout: &v1::Rollout, active: u64) -> Markup {
                 p.buttons { @for verb in verbs { (verb.on(&target).button(user)) } }
             }
             @if is_in_progress(rollout) { progress value=(rollout.step) max=(rollout.total.max(1)) aria-label="Replicas updated" {} }
-            @for sentence in [&rollout.reason, &rollout.warning] { @if !sentence.is_empty() { p { (prose(sentence)) } } }
+            @for sentence in [&rollout.reason, &rollout.warning] { @if !sentence.is_empty() { p { (formatted_message(sentence)) } } }
             (outputs(&rollout.details))
         }
     }
@@ -147,19 +149,21 @@ fn service(
     status: &v1::StatusResponse,
 ) -> Markup {
     let target = format!("{}/{}", deployment.name, service.name);
-    let own = Vec::from_iter(status.replicas.iter().filter(|replica| replica.service == service.name));
-    let tally =
-        ReplicaCounts::of(own.iter().copied(), deployment.unplaced_replicas.get(&service.name).copied().unwrap_or(0));
+    let service_replicas = Vec::from_iter(status.replicas.iter().filter(|replica| replica.service == service.name));
+    let counts = ReplicaCounts::of(
+        service_replicas.iter().copied(),
+        deployment.unplaced_replicas.get(&service.name).copied().unwrap_or(0),
+    );
     let (tone, word) = if service.is_stopped {
         (Tone::Off, "stopped")
-    } else if is_asleep(deployment) && tally.desired == 0 {
+    } else if is_asleep(deployment) && counts.desired == 0 {
         (Tone::Off, "asleep")
     } else {
-        tally.condition()
+        counts.condition()
     };
-    let scaled = deployment.autoscaling.iter().find(|scaled| scaled.service == service.name);
+    let autoscaling = deployment.autoscaling.iter().find(|autoscaling| autoscaling.service == service.name);
     let scale = Verb::Scale { replicas: service.replicas };
-    let has_fixed_count = scaled.is_none() && deployment.preview.is_none() && service.placement != "global";
+    let has_fixed_count = autoscaling.is_none() && deployment.preview.is_none() && service.placement != "global";
     let can_scale = scale.is_offered_to(user) && !service.is_stopped && has_fixed_count;
     html! {
         article.card.service {
@@ -169,9 +173,9 @@ fn service(
                     p.facts {
                         (state(tone, word))
                         span.faint {
-                            (tally) " · " (service.image)
-                            @if let Some(scaled) = scaled { " · autoscales from " (scaled.min) " to " (scaled.max) }
-                            @for port in own.first().map_or(&[][..], |replica| &replica.ports) { " · port " (port.replace("->", " → ")) }
+                            (counts) " · " (service.image)
+                            @if let Some(autoscaling) = autoscaling { " · autoscales from " (autoscaling.min) " to " (autoscaling.max) }
+                            @for port in service_replicas.first().map_or(&[][..], |replica| &replica.ports) { " · port " (port.replace("->", " → ")) }
                         }
                     }
                 }
@@ -192,7 +196,7 @@ fn service(
                     }
                 }
             }
-            @if !own.is_empty() { (replicas::render(own, &format!("jaco status {target}"), user.now_ms)) }
+            @if !service_replicas.is_empty() { (replicas::render(service_replicas, &format!("jaco status {target}"), user.now_ms)) }
         }
     }
 }
@@ -200,13 +204,13 @@ fn service(
 fn jobs(user: &UserContext, jobs: &[v1::Job]) -> Markup {
     let row = |job: &v1::Job| {
         let last = job.runs.last();
-        let result = last.map_or_else(nothing, |run| {
+        let result = last.map_or_else(empty_value, |run| {
             let tone = match RunState::parse(&run.state) {
                 Some(RunState::Succeeded) => Tone::Good,
                 Some(RunState::Failed) => Tone::Bad,
                 Some(RunState::Pending | RunState::Running) | None => Tone::Busy,
             };
-            html! { (state(tone, &run.state)) " " span.faint { (when(run.created_at_ms, user.now_ms)) } }
+            html! { (state(tone, &run.state)) " " span.faint { (relative_time(run.created_at_ms, user.now_ms)) } }
         });
         let trigger = if job.pre_deploy { "before each rollout" } else { "on demand" };
         let buttons = html! {
@@ -217,10 +221,10 @@ fn jobs(user: &UserContext, jobs: &[v1::Job]) -> Markup {
             text(&job.name),
             text(job.schedule.as_deref().unwrap_or(trigger)),
             result,
-            when(job.next_run_at_ms, user.now_ms),
+            relative_time(job.next_run_at_ms, user.now_ms),
             buttons,
         ];
-        Row { cells, note: last.filter(|run| !run.reason.is_empty()).map(|run| prose(&run.reason)) }
+        Row { cells, note: last.filter(|run| !run.reason.is_empty()).map(|run| formatted_message(&run.reason)) }
     };
     table(["Job", "Schedule", "Last run", "Next run", ACTIONS], jobs.iter().map(row))
 }

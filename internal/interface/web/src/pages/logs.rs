@@ -10,7 +10,7 @@ use jaco_types::{ErrorCode, UserError};
 use maud::{Markup, html};
 use tokio::time::{Instant, timeout_at};
 
-use crate::components::{empty_state, exact_time, printable, prose};
+use crate::components::{empty_state, exact_time, formatted_message, printable};
 use crate::request_context::{RequestContext, deadline};
 use crate::urls::{Query, link};
 
@@ -24,7 +24,7 @@ pub(crate) struct Search {
     deployment: String,
     service: String,
     text: String,
-    is_expression: bool,
+    is_regex: bool,
     since: String,
     until: String,
 }
@@ -52,7 +52,7 @@ pub(crate) enum NextStep {
 }
 
 impl NextStep {
-    fn after(error: &UserError) -> NextStep {
+    fn for_error(error: &UserError) -> NextStep {
         let is_permanent =
             matches!(error.code, ErrorCode::WaitTimeout | ErrorCode::Usage | ErrorCode::ValidationFailed);
         if is_permanent { NextStep::Stop } else { NextStep::Retry }
@@ -65,7 +65,7 @@ impl Search {
             deployment: query.text("deployment"),
             service: query.text("service"),
             text: query.text("text"),
-            is_expression: !query.text("regex").is_empty(),
+            is_regex: !query.text("regex").is_empty(),
             since: query.text("since"),
             until: query.text("until"),
         }
@@ -87,8 +87,8 @@ impl Search {
     async fn open(&self, context: &RequestContext, follow: bool) -> Result<(NextStep, Markup), UserError> {
         let deployments = context.client.get_deployments(v1::GetDeploymentsRequest {}, deadline()).await?.deployments;
         let first = deployments.first().map(|deployment| &deployment.name);
-        let chosen = if self.deployment.is_empty() { first } else { Some(&self.deployment) };
-        let Some(name) = chosen else {
+        let selected_deployment = if self.deployment.is_empty() { first } else { Some(&self.deployment) };
+        let Some(name) = selected_deployment else {
             let hint =
                 empty_state("No logs yet. To deploy, run this in a directory with a compose file:", "jaco apply");
             return Ok((NextStep::Retry, html! { h1 { "Logs" } div.card { (hint) } }));
@@ -98,8 +98,11 @@ impl Search {
             deadline().limit(self.read_stored(context, name, follow)).await.unwrap_or_else(|| Err(timeout_error()));
         // Show a search error next to the form.
         let (next_step, result) = match read {
-            Ok((following, found)) => (NextStep::Lines(Box::new(following)), self.list(name, &found)),
-            Err(error) => (NextStep::after(&error), html! { p.notice.bad role="alert" { (prose(&error.message)) } }),
+            Ok((stream, matches)) => (NextStep::Lines(Box::new(stream)), self.list(name, &matches)),
+            Err(error) => (
+                NextStep::for_error(&error),
+                html! { p.notice.bad role="alert" { (formatted_message(&error.message)) } },
+            ),
         };
         Ok((next_step, html! { h1 { "Logs" } (self.form(name, &deployments)) (result) }))
     }
@@ -111,12 +114,12 @@ impl Search {
         follow: bool,
     ) -> Result<(LogStream, SearchResult), UserError> {
         let mut responses = context.client.logs(v1::LogsRequest { follow, ..self.request(name)? }, deadline()).await?;
-        let mut found = SearchResult::default();
-        while !(follow && found.has_cursor) {
+        let mut matches = SearchResult::default();
+        while !(follow && matches.has_cursor) {
             let Some(response) = responses.next().await? else { break };
-            found.take(response);
+            matches.add_response(response);
         }
-        Ok((LogStream(responses), found))
+        Ok((LogStream(responses), matches))
     }
 
     fn request(&self, deployment: &str) -> Result<v1::LogsRequest, UserError> {
@@ -128,7 +131,7 @@ impl Search {
             from_ms: time("Since", &self.since)?,
             until_ms: time("Until", &self.until)?,
             text: self.text.clone(),
-            is_expression: self.is_expression && !self.text.is_empty(),
+            is_expression: self.is_regex && !self.text.is_empty(),
             ignores_case: !self.text.is_empty(),
             includes_removed: true,
             sources: vec![LogSource::Containers.into(), LogSource::Ingress.into()],
@@ -145,43 +148,43 @@ impl Search {
     }
 
     fn form(&self, name: &str, deployments: &[v1::Deployment]) -> Markup {
-        let chosen = deployments.iter().find(|deployment| deployment.name == name);
+        let selected_deployment = deployments.iter().find(|deployment| deployment.name == name);
         html! {
             form.search action="/logs" role="search" {
                 label { "Deployment"
                     select name="deployment" {
-                        @if chosen.is_none() { option selected { (name) } }
-                        @for one in deployments { option selected[one.name == name] { (one.name) } }
+                        @if selected_deployment.is_none() { option selected { (name) } }
+                        @for deployment_option in deployments { option selected[deployment_option.name == name] { (deployment_option.name) } }
                     }
                 }
                 label { "Service" input name="service" value=(self.service) placeholder="all" list="services" autocomplete="off"; }
-                datalist #services { @for service in chosen.iter().flat_map(|chosen| &chosen.services) { option value=(service) {} } }
+                datalist #services { @for service in selected_deployment.iter().flat_map(|selected_deployment| &selected_deployment.services) { option value=(service) {} } }
                 label.wide { "Text" input type="search" name="text" value=(self.text) placeholder="case-insensitive"; }
                 label { "Since" input name="since" value=(self.since) placeholder="2h or a timestamp"; }
                 label { "Until" input name="until" value=(self.until) placeholder="now (live)"; }
-                label.check { input type="checkbox" name="regex" checked[self.is_expression]; "Regex" }
+                label.check { input type="checkbox" name="regex" checked[self.is_regex]; "Regex" }
                 button.primary { "Search" }
             }
         }
     }
 
-    fn list(&self, name: &str, found: &SearchResult) -> Markup {
-        let cut_before = if found.lines.len() == MAX_LINES { found.lines.front() } else { None };
-        let earlier = cut_before.map(|first| {
+    fn list(&self, name: &str, matches: &SearchResult) -> Markup {
+        let first_shown = if matches.lines.len() == MAX_LINES { matches.lines.front() } else { None };
+        let earlier_url = first_shown.map(|first| {
             // Include the first line's millisecond, because earlier lines may have the same timestamp.
             let until = jaco_text::timestamp(first.ts_ms + 1);
-            let regex = if self.is_expression { "on" } else { "" };
+            let regex = if self.is_regex { "on" } else { "" };
             let fields = [("deployment", name), ("service", &self.service), ("text", &self.text), ("regex", regex)];
             link("/logs", &[&fields[..], &[("since", &self.since), ("until", &until)]].concat())
         });
         html! {
-            div { @for warning in &found.warnings { p.notice { (prose(warning)) } } }
+            div { @for warning in &matches.warnings { p.notice { (formatted_message(warning)) } } }
             // The container lays out its only child from the bottom, so the log starts scrolled to the last line
             // without JavaScript.
             div.card.log tabindex="0" role="region" aria-label="Log lines" {
                 div {
-                    @if let Some(earlier) = earlier { p.more { a href=(earlier) { "Show earlier lines" } } }
-                    ol #lines data-empty="No matching log lines. Times are in UTC." { (lines(found)) }
+                    @if let Some(earlier_url) = earlier_url { p.more { a href=(earlier_url) { "Show earlier lines" } } }
+                    ol #lines data-empty="No matching log lines. Times are in UTC." { (lines(matches)) }
                 }
             }
         }
@@ -189,7 +192,7 @@ impl Search {
 }
 
 impl SearchResult {
-    fn take(&mut self, response: v1::LogsResponse) {
+    fn add_response(&mut self, response: v1::LogsResponse) {
         match response.event {
             Some(Event::Lines(batch)) => {
                 self.has_cursor |= batch.cursor.is_some();
@@ -212,31 +215,31 @@ impl SearchResult {
 impl LogStream {
     /// Returns new lines as soon as any arrive, or `None` if none arrive before `until`.
     pub(crate) async fn next_lines(&mut self, until: Instant) -> Result<Option<Markup>, UserError> {
-        let mut found = SearchResult::default();
+        let mut matches = SearchResult::default();
         // A flood of lines must not starve the event stream's other work.
         while Instant::now() < until {
-            let next = if found.lines.is_empty() && found.warnings.is_empty() {
+            let next = if matches.lines.is_empty() && matches.warnings.is_empty() {
                 timeout_at(until, self.0.next()).await.ok()
             } else {
                 self.0.next().now_or_never()
             };
             let Some(next) = next else { break };
-            found.take(next?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the log stream ended"))?);
+            matches.add_response(next?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the log stream ended"))?);
         }
-        if found.lines.is_empty() && found.warnings.is_empty() {
+        if matches.lines.is_empty() && matches.warnings.is_empty() {
             return Ok(None);
         }
         Ok(Some(html! {
-            @for warning in &found.warnings { li.gap { (warning) } }
-            @if found.dropped > 0 { li.gap { (found.dropped) " lines were skipped because they arrived too quickly. Use a search to see them." } }
-            (lines(&found))
+            @for warning in &matches.warnings { li.gap { (warning) } }
+            @if matches.dropped > 0 { li.gap { (matches.dropped) " lines were skipped because they arrived too quickly. Use a search to see them." } }
+            (lines(&matches))
         }))
     }
 }
 
-fn lines(found: &SearchResult) -> Markup {
+fn lines(matches: &SearchResult) -> Markup {
     html! {
-        @for line in &found.lines {
+        @for line in &matches.lines {
             li {
                 time datetime=(jaco_text::timestamp(line.ts_ms)) { (exact_time(line.ts_ms).get(5..).unwrap_or_default()) }
                 span.source title={ (line.stream) " on " (line.host) ", revision " (line.revision) } {
@@ -254,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_live_page_retries_a_search_only_after_a_transient_error() {
-        let is_repeated = |code| matches!(NextStep::after(&UserError::new(code, "")), NextStep::Retry);
+        let is_repeated = |code| matches!(NextStep::for_error(&UserError::new(code, "")), NextStep::Retry);
         assert!(is_repeated(ErrorCode::Unreachable) && is_repeated(ErrorCode::DeploymentNotFound));
         assert!(!is_repeated(ErrorCode::WaitTimeout) && !is_repeated(ErrorCode::ValidationFailed));
     }

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::replicas::ReplicaCounts;
 use super::{audit, deployment, nodes, problems, routes};
-use crate::components::{Tone, counted, empty_state, nothing, section, state, table, text, truncation_notice};
+use crate::components::{Tone, empty_state, empty_value, pluralize, section, state, table, text, truncation_notice};
 use crate::request_context::{RequestContext, UserContext};
 use crate::urls;
 
@@ -31,14 +31,14 @@ const MAX_CHANGES: usize = 6;
 const MAX_DEPLOYMENTS: usize = 200;
 
 pub(super) async fn load(context: &RequestContext, status: &v1::StatusResponse) -> Result<Markup, UserError> {
-    Ok(render(&context.user, status, &audit::newest(context, &CHANGE_EVENT_TYPES, MAX_CHANGES).await?))
+    Ok(render(&context.user, status, &audit::recent_events(context, &CHANGE_EVENT_TYPES, MAX_CHANGES).await?))
 }
 
 fn render(user: &UserContext, status: &v1::StatusResponse, changes: &[v1::AuditEvent]) -> Markup {
     let causes = problems::causes(&status.problems);
     let unplaced = status.deployments.iter().flat_map(|deployment| deployment.unplaced_replicas.values()).sum();
-    let tally = ReplicaCounts::of(&status.replicas, unplaced);
-    let (tone, headline) = headline(&causes, tally, &user.cluster.nodes);
+    let counts = ReplicaCounts::of(&status.replicas, unplaced);
+    let (tone, headline) = headline(&causes, counts, &user.cluster.nodes);
     let all_nodes = &user.cluster.nodes;
     let ready = all_nodes.iter().filter(|node| node.status() == v1::NodeState::Ready).count();
     html! {
@@ -46,9 +46,9 @@ fn render(user: &UserContext, status: &v1::StatusResponse, changes: &[v1::AuditE
             h1 { (headline) }
             p.faint {
                 @if !status.deployments.is_empty() {
-                    span { (counted(status.deployments.len(), "deployment")) " ·" } " " span { (tally) " replicas running ·" } " "
+                    span { (pluralize(status.deployments.len(), "deployment")) " ·" } " " span { (counts) " replicas running ·" } " "
                 }
-                span { (ready) " of " (counted(all_nodes.len(), "node")) " ready" }
+                span { (ready) " of " (pluralize(all_nodes.len(), "node")) " ready" }
                 @if user.no_quorum_for.is_some() { " (as of when this node last had a quorum)" }
             }
         }
@@ -59,16 +59,16 @@ fn render(user: &UserContext, status: &v1::StatusResponse, changes: &[v1::AuditE
     }
 }
 
-fn headline(causes: &[problems::RootCause<'_>], tally: ReplicaCounts, nodes: &[v1::NodeInfo]) -> (Tone, String) {
+fn headline(causes: &[problems::RootCause<'_>], counts: ReplicaCounts, nodes: &[v1::NodeInfo]) -> (Tone, String) {
     let unresponsive = nodes.iter().filter(|node| node.status() == v1::NodeState::Unreachable).count();
     match causes.first() {
         Some(first) => {
-            (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, counted(causes.len(), "problem"))
+            (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, pluralize(causes.len(), "problem"))
         }
         // A failure that just started is not reported as a problem yet, but the cluster must not be shown as healthy.
-        None if unresponsive > 0 => (Tone::Warning, format!("No response from {}", counted(unresponsive, "node"))),
-        None if tally.failing > 0 => (Tone::Warning, format!("{} failing", counted(tally.failing, "replica"))),
-        None if tally.running < tally.desired => (Tone::Busy, "Replicas are starting".to_owned()),
+        None if unresponsive > 0 => (Tone::Warning, format!("No response from {}", pluralize(unresponsive, "node"))),
+        None if counts.failing > 0 => (Tone::Warning, format!("{} failing", pluralize(counts.failing, "replica"))),
+        None if counts.running < counts.desired => (Tone::Busy, "Replicas are starting".to_owned()),
         None => (Tone::Good, "The cluster is healthy".to_owned()),
     }
 }
@@ -84,27 +84,33 @@ fn deployments(status: &v1::StatusResponse) -> Markup {
     for replica in &status.replicas {
         replicas.entry(&replica.deployment).or_default().push(replica);
     }
-    let mut listed = Vec::from_iter(status.deployments.iter().map(|one| {
-        let tally = ReplicaCounts::of(
-            replicas.remove(one.name.as_str()).unwrap_or_default(),
-            one.unplaced_replicas.values().sum(),
+    let mut entries = Vec::from_iter(status.deployments.iter().map(|item| {
+        let counts = ReplicaCounts::of(
+            replicas.remove(item.name.as_str()).unwrap_or_default(),
+            item.unplaced_replicas.values().sum(),
         );
-        (deployment::condition(one, tally, status), tally, one)
+        (deployment::condition(item, counts, status), counts, item)
     }));
-    listed.sort_by(|(a, _, one), (b, _, other)| {
-        (a.0 != Tone::Bad).cmp(&(b.0 != Tone::Bad)).then_with(|| natural(&one.name, &other.name))
+    entries.sort_by(|(a, _, item), (b, _, other)| {
+        (a.0 != Tone::Bad).cmp(&(b.0 != Tone::Bad)).then_with(|| natural(&item.name, &other.name))
     });
-    let rows = listed.iter().take(MAX_DEPLOYMENTS).map(|((tone, word), tally, one)| {
+    let rows = entries.iter().take(MAX_DEPLOYMENTS).map(|((tone, label), counts, item)| {
         let name = html! {
-            a.name href=(urls::deployment(&one.name)) { (one.name) }
-            @if one.preview.is_some() { " " span.faint { "preview" } }
+            a.name href=(urls::deployment(&item.name)) { (item.name) }
+            @if item.preview.is_some() { " " span.faint { "preview" } }
         };
-        let route = status.routes.iter().find(|route| route.deployment == one.name);
-        [name, state(*tone, word), text(tally), text(one.applied_revision), route.map_or_else(nothing, routes::url)]
+        let route = status.routes.iter().find(|route| route.deployment == item.name);
+        [
+            name,
+            state(*tone, label),
+            text(counts),
+            text(item.applied_revision),
+            route.map_or_else(empty_value, routes::url),
+        ]
     });
     html! {
         (table(["Deployment", "State", "Replicas", "Revision", "URL"], rows))
-        (truncation_notice(listed.len(), MAX_DEPLOYMENTS, "jaco status"))
+        (truncation_notice(entries.len(), MAX_DEPLOYMENTS, "jaco status"))
     }
 }
 

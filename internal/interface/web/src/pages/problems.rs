@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1::Problem;
 use maud::{Markup, html};
 
-use crate::components::{Tone, prose, state, truncation_notice, when};
+use crate::components::{Tone, formatted_message, relative_time, state, truncation_notice};
 use crate::urls;
 
 const MAX_ROOT_CAUSES: usize = 30;
@@ -38,13 +38,13 @@ pub(super) fn render(causes: &[RootCause<'_>], shown_deployment: &str, now_ms: u
             @for RootCause { problem, symptoms } in causes.iter().take(MAX_ROOT_CAUSES) {
                 @let (tone, severity) = if problem.is_critical { (Tone::Bad, "critical") } else { (Tone::Warning, "warning") };
                 article class={ "problem " (tone.class()) } {
-                    p.facts { (state(tone, severity)) @if problem.since_ms.is_some() { span.faint { "started " (when(problem.since_ms, now_ms)) } } }
-                    h2 { (prose(&problem.what)) }
+                    p.facts { (state(tone, severity)) @if problem.since_ms.is_some() { span.faint { "started " (relative_time(problem.since_ms, now_ms)) } } }
+                    h2 { (formatted_message(&problem.what)) }
                     @if !symptoms.is_empty() {
-                        ul { @for symptom in symptoms.iter().take(MAX_SYMPTOMS) { li { "Symptom: " (prose(&symptom.what)) } } }
+                        ul { @for symptom in symptoms.iter().take(MAX_SYMPTOMS) { li { "Symptom: " (formatted_message(&symptom.what)) } } }
                         (truncation_notice(symptoms.len(), MAX_SYMPTOMS, "jaco status"))
                     }
-                    p { strong { "Suggested fix: " } (prose(&problem.advice)) }
+                    p { strong { "Suggested fix: " } (formatted_message(&problem.advice)) }
                     p.buttons { (links(problem, shown_deployment)) }
                 }
             }

@@ -5,7 +5,7 @@ use jaco_text::natural;
 use jaco_types::{ReplicaState, Urgency, size_text};
 use maud::{Markup, html};
 
-use crate::components::{Row, Tone, outputs, prose, state, table, text, truncation_notice, when};
+use crate::components::{Row, Tone, formatted_message, outputs, relative_time, state, table, text, truncation_notice};
 
 /// Maximum number of rows per service. Replicas that need attention are listed first.
 const MAX_ROWS: usize = 30;
@@ -28,20 +28,20 @@ pub(super) struct ReplicaCounts {
 
 impl ReplicaCounts {
     pub(super) fn of<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>, unplaced: u32) -> ReplicaCounts {
-        let tally = ReplicaCounts::with_extras(replicas.into_iter().filter(|replica| !replica.is_extra));
-        ReplicaCounts { desired: tally.desired + unplaced as usize, ..tally }
+        let counts = ReplicaCounts::with_extras(replicas.into_iter().filter(|replica| !replica.is_extra));
+        ReplicaCounts { desired: counts.desired + unplaced as usize, ..counts }
     }
 
     /// Like [`Self::of`], but also counts standby replicas and the old containers of rescheduled replicas, because they
     /// run on a node too.
     pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> ReplicaCounts {
-        let mut tally = ReplicaCounts::default();
+        let mut counts = ReplicaCounts::default();
         for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Stopping) {
-            tally.desired += 1;
-            tally.running += usize::from(urgency == Urgency::Running);
-            tally.failing += usize::from(urgency == Urgency::Failing);
+            counts.desired += 1;
+            counts.running += usize::from(urgency == Urgency::Running);
+            counts.failing += usize::from(urgency == Urgency::Failing);
         }
-        tally
+        counts
     }
 
     pub(super) fn condition(self) -> (Tone, &'static str) {
@@ -72,12 +72,12 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
             Urgency::Running => Tone::Good,
             Urgency::Stopping => Tone::Off,
         };
-        let word = if replica.on_trial && tone == Tone::Good { "verifying" } else { state_of(replica).as_str() };
+        let label = if replica.on_trial && tone == Tone::Good { "verifying" } else { state_of(replica).as_str() };
         let cells = [
             text(&replica.id),
-            state(tone, word),
+            state(tone, label),
             text(&replica.host),
-            when(if tone == Tone::Good { replica.started_at_ms } else { None }, now_ms),
+            relative_time(if tone == Tone::Good { replica.started_at_ms } else { None }, now_ms),
             text(replica.restart_count),
             text(replica.revision),
         ];
@@ -95,7 +95,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
 fn status_note(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
     if let Some(reason) = replica.message.as_ref().or(replica.details.get("reason")).or(replica.code.as_ref()) {
         return Some(html! {
-            p { strong { "Reason: " } (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
+            p { strong { "Reason: " } (formatted_message(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
             @if with_outputs { (outputs(&replica.details)) }
         });
     }
@@ -105,11 +105,11 @@ fn status_note(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option
         );
     }
     let last_exit = replica.last_ending.as_ref()?;
-    let at = when(last_exit.at_ms, now_ms);
-    let how = match last_exit.exit_code {
+    let at = relative_time(last_exit.at_ms, now_ms);
+    let description = match last_exit.exit_code {
         _ if last_exit.out_of_memory => html! { "OOM-killed " (at) "." },
         Some(code) => html! { "Exited " (at) " with code " (code) "." },
         None => html! { "Failed its health check " (at) "." },
     };
-    Some(html! { p.faint { (how) } })
+    Some(html! { p.faint { (description) } })
 }

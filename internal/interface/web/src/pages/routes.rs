@@ -4,7 +4,9 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 use maud::{Markup, html};
 
-use crate::components::{Row, Tone, empty_state, prose, section, state, table, text, truncation_notice, when};
+use crate::components::{
+    Row, Tone, empty_state, formatted_message, relative_time, section, state, table, text, truncation_notice,
+};
 use crate::request_context::{RequestContext, UserContext, deadline};
 use crate::urls;
 
@@ -12,11 +14,11 @@ const MAX_ROWS: usize = 500;
 const EXAMPLE: &str = "routes:\n  - {domain: shop.example.com, service: web, port: 80}";
 
 pub(super) async fn load(context: &RequestContext, status: &v1::StatusResponse) -> Result<Markup, UserError> {
-    let listed = context.client.certificate_list(v1::ListCertificatesRequest::default(), deadline()).await?;
-    Ok(render(&context.user, &status.routes, &listed.certificates))
+    let response = context.client.certificate_list(v1::ListCertificatesRequest::default(), deadline()).await?;
+    Ok(render(&context.user, &status.routes, &response.certificates))
 }
 
-fn render(user: &UserContext, routes: &[v1::Route], all: &[v1::Certificate]) -> Markup {
+fn render(user: &UserContext, routes: &[v1::Route], certificate_list: &[v1::Certificate]) -> Markup {
     html! {
         h1 { "Routes" }
         div.card {
@@ -26,7 +28,7 @@ fn render(user: &UserContext, routes: &[v1::Route], all: &[v1::Certificate]) -> 
                 (list(routes))
             }
         }
-        (section("Certificates", &certificates(all, user.now_ms)))
+        (section("Certificates", &certificates(certificate_list, user.now_ms)))
     }
 }
 
@@ -45,7 +47,7 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
             return [
                 url(route),
                 html! { a href="/sandboxes" { "sandboxes of " (route.deployment) } },
-                crate::components::nothing(),
+                crate::components::empty_value(),
                 text(&route.tls),
             ];
         }
@@ -68,8 +70,8 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
     }
 }
 
-fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
-    if all.is_empty() {
+fn certificates(certificate_list: &[v1::Certificate], now_ms: u64) -> Markup {
+    if certificate_list.is_empty() {
         return empty_state(
             "No certificates yet. A certificate is issued automatically for each route that does not set `tls: off`.",
             "",
@@ -87,12 +89,12 @@ fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
             text(&certificate.domain),
             state(tone, &certificate.last_result),
             text(certificate.issuer.as_ref().unwrap_or(&certificate.environment)),
-            when(certificate.not_after_ms, now_ms),
+            relative_time(certificate.not_after_ms, now_ms),
         ];
-        Row { cells, note: certificate.message.as_deref().or(certificate.warning.as_deref()).map(prose) }
+        Row { cells, note: certificate.message.as_deref().or(certificate.warning.as_deref()).map(formatted_message) }
     };
     html! {
-        (table(["Domain", "State", "Issuer", "Expires"], all.iter().take(MAX_ROWS).map(row)))
-        (truncation_notice(all.len(), MAX_ROWS, "jaco certificate list"))
+        (table(["Domain", "State", "Issuer", "Expires"], certificate_list.iter().take(MAX_ROWS).map(row)))
+        (truncation_notice(certificate_list.len(), MAX_ROWS, "jaco certificate list"))
     }
 }

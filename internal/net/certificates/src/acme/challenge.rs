@@ -103,9 +103,9 @@ async fn request_validation(order: &mut Order, kind: ChallengeType) -> Result<()
 
 /// Waits until the CA has validated or rejected the order. The error contains the CA's reason.
 async fn await_validation(order: &mut Order) -> Result<(), Failure> {
-    let polled = order.poll_ready(&POLLING).await;
+    let poll_result = order.poll_ready(&POLLING).await;
     if order.state().status != OrderStatus::Invalid {
-        return Ok(polled.map(drop)?);
+        return Ok(poll_result.map(drop)?);
     }
     // The reason is in the challenge. Only some CAs repeat it in the order.
     if let Some(mut authorization) = order.authorizations().next().await.transpose()?
@@ -114,6 +114,6 @@ async fn await_validation(order: &mut Order) -> Result<(), Failure> {
     {
         return Err(instant_acme::Error::Api(problem).into());
     }
-    polled?;
+    poll_result?;
     Err(Failure::new(FailureClass::Validation, "the CA rejected the order without giving a reason"))
 }

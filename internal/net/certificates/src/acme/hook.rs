@@ -32,8 +32,8 @@ impl DnsHook {
         let mut command = Command::new(&self.0);
         command.args([action, name, value]).env_clear().env("PATH", "/usr/local/bin:/usr/bin:/bin");
         command.current_dir("/").stdin(Stdio::null()).process_group(0);
-        let mut running = HookProcess(spawn_without_capabilities(command)?);
-        let status = tokio::time::timeout(TIMEOUT, running.0.wait()).await??;
+        let mut process = HookProcess(spawn_without_capabilities(command)?);
+        let status = tokio::time::timeout(TIMEOUT, process.0.wait()).await??;
         if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
     }
 }

@@ -59,13 +59,13 @@ impl Https {
         let request = Request::from_parts(head, body.to_bytes());
         let (mut parts, body) = connection.fetch(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await?.into_parts();
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let wait = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
-        if let Some(wait) = wait {
+        let retry_delay = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
+        if let Some(retry_delay) = retry_delay {
             // The library adds this value to the current time without checking for overflow.
-            parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
+            parts.headers.insert(RETRY_AFTER, retry_delay.as_secs().max(1).into());
         }
         let mut hints = self.hints();
-        hints.retry_after = if parts.status.is_success() { None } else { wait };
+        hints.retry_after = if parts.status.is_success() { None } else { retry_delay };
         if let Some(name) = json["challenges"]
             .as_array()
             .into_iter()

@@ -33,7 +33,7 @@ impl AccountSession<'_> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let tried = Box::pin(async {
+            let try_future = Box::pin(async {
                 let account = AccountSession::open(job, settings, directory, &https).await?;
                 let result = account.complete_order(tries == MAX_TRIES).await;
                 if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
@@ -42,7 +42,7 @@ impl AccountSession<'_> {
                 result
             });
             let result =
-                tokio::time::timeout(TRY_TIMEOUT, tried).await.map_err(|_| instant_acme::Error::Timeout(None))?;
+                tokio::time::timeout(TRY_TIMEOUT, try_future).await.map_err(|_| instant_acme::Error::Timeout(None))?;
             let Err(OrderError::Failed(mut failure)) = result else { return result };
             failure.retry_after = failure.retry_after.or(https.hints().retry_after);
             let must_wait = failure.remedy == Remedy::Backoff || failure.retry_after.is_some();
@@ -80,8 +80,8 @@ impl AccountSession<'_> {
         let certificate = WebCertificate { chain: order.poll_certificate(&POLLING).await?, key };
         let problem = match certificate.check() {
             Err(error) => error.to_string(),
-            Ok(facts) if !facts.domains.contains(domain) => "it was issued for a different name".to_owned(),
-            Ok(facts) if facts.not_after_ms <= facts.not_before_ms => "its validity period is empty".to_owned(),
+            Ok(info) if !info.domains.contains(domain) => "it was issued for a different name".to_owned(),
+            Ok(info) if info.not_after_ms <= info.not_before_ms => "its validity period is empty".to_owned(),
             Ok(_) => return Ok(certificate),
         };
         Err(Failure::new(FailureClass::Protocol, &format!("cannot use the certificate from the CA: {problem}")).into())
@@ -140,24 +140,24 @@ impl AccountSession<'_> {
 
     async fn send_order(&self, record: &ManagedCertificate, is_last_try: bool) -> Result<Order, Failure> {
         let names = [Identifier::Dns(record.domain.to_string())];
-        let plain = || match self.settings.profile.as_str() {
+        let base_order = || match self.settings.profile.as_str() {
             "" => NewOrder::new(&names),
             profile => NewOrder::new(&names).profile(profile),
         };
         // An order that names the certificate it replaces is exempt from the CA's rate limits. If the CA rejects it, it
         // is resent without `replaces`. The last try also omits `replaces`: a CA that does not know the certificate may
         // respond with 500, which looks like an outage.
-        let is_from_this_ca = record.source.as_ref() == Some(&self.job.goal.source);
+        let is_from_this_ca = record.source.as_ref() == Some(&self.job.params.source);
         if is_from_this_ca
             && !is_last_try
             && let Some(id) = record.issued.as_ref().and_then(renewal_id)
         {
-            match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {
+            match self.account.new_order(&base_order().replaces(id)).await.map_err(Failure::from) {
                 Err(failure) if failure.is_rejection() => {}
                 result => return result,
             }
         }
-        self.account.new_order(&plain()).await.map_err(|error| match Failure::from(error) {
+        self.account.new_order(&base_order()).await.map_err(|error| match Failure::from(error) {
             // Nothing has been validated yet, so the CA is rejecting the account, which was deactivated.
             failure if failure.class == FailureClass::Validation => {
                 Failure { class: FailureClass::Protocol, remedy: Remedy::NewAccount, ..failure }

@@ -11,13 +11,14 @@ const NOW: u64 = 20_000 * DAY_MS;
 /// A domain that has a stored order at the start of each attempt.
 struct Attempts {
     record: ManagedCertificate,
-    goal: Goal,
+    goal: JobParams,
     on_staging: bool,
 }
 
 impl Attempts {
     fn new() -> Self {
-        let goal = Goal { source: CertificateSource::Acme { directory: "a".into() }, term: 1, settings_version: 7 };
+        let goal =
+            JobParams { source: CertificateSource::Acme { directory: "a".into() }, term: 1, settings_version: 7 };
         Attempts { record: ManagedCertificate::new(Domain::new("a.org").unwrap()), goal, on_staging: false }
     }
 
@@ -30,7 +31,7 @@ impl Attempts {
         let key = EncryptedValue { epoch: 1, bytes: String::new() };
         self.record.order = Some(AcmeOrder { account: "a".into(), url: "u".into(), key, key_authorization: None });
         let failure = Failure { retry_after, ..Failure::new(class, "why") };
-        let attempt = FailedAttempt { failure: &failure, goal: &self.goal, on_staging: self.on_staging, at_ms: NOW };
+        let attempt = FailedAttempt { failure: &failure, params: &self.goal, on_staging: self.on_staging, at_ms: NOW };
         let is_audited = attempt.is_audited(&self.record);
         attempt.write_to(&mut self.record);
         is_audited

@@ -89,7 +89,7 @@ fn an_account_stays_below_the_limit_of_orders() {
 
 #[test]
 fn a_clock_from_before_the_root_is_not_credible() {
-    assert_eq!([NOW - 1, NOW].map(|now| is_clock_credible(&View::default(), &issued(DAY_MS), now)), [false, true]);
+    assert_eq!([NOW - 1, NOW].map(|now| is_clock_plausible(&View::default(), &issued(DAY_MS), now)), [false, true]);
 }
 
 fn view_with(fill: impl FnOnce(&mut Transaction) -> &mut Transaction) -> View {
@@ -158,7 +158,7 @@ fn a_clock_is_credible_until_most_nodes_disagree_with_it() {
             short_silences: Default::default(),
         };
         let view = view_with(|transaction| (1..=4).fold(transaction, |transaction, id| transaction.put(status(id))));
-        is_clock_credible(&view, &issued(DAY_MS), NOW)
+        is_clock_plausible(&view, &issued(DAY_MS), NOW)
     };
     assert_eq!([0, 2, 3].map(with_disagreeing), [true, true, false]);
 }

@@ -109,7 +109,7 @@ impl Leader {
         std::mem::take(&mut self.supervisor).stop(&[ISSUER], Duration::from_secs(5)).await;
         let mut issuer = Issuer {
             store: self.store.clone(),
-            sealing: self.sealing.clone(),
+            encryption: self.sealing.clone(),
             clock: self.clock.clone(),
             network: self.network.clone(),
             initial_settings: AcmeSettings {

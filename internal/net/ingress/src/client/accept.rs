@@ -25,10 +25,10 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Serves clients until the ingress shuts down. Then returns when the last client connection has closed, or immediately
 /// on a forced stop.
 pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener)>) {
-    let accepting = TaskTracker::new();
+    let accept_tasks = TaskTracker::new();
     for (scheme, listener) in listeners {
         let worker = Arc::clone(&worker);
-        accepting.spawn(async move {
+        accept_tasks.spawn(async move {
             tokio::select! {
                 () = worker.draining.cancelled() => {}
                 () = accept(&worker, scheme, &listener) => {}
@@ -39,8 +39,8 @@ pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener
         () = worker.draining.cancelled() => {}
         () = sweep(&worker) => {}
     }
-    accepting.close();
-    accepting.wait().await;
+    accept_tasks.close();
+    accept_tasks.wait().await;
     worker.clients.close();
     tokio::select! {
         () = worker.clients.wait() => {}
@@ -78,7 +78,7 @@ async fn accept(worker: &Arc<Worker>, scheme: Scheme, listener: &TcpListener) {
 fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: SocketAddr) {
     let Ok(server) = stream.local_addr() else { return };
     let stats = worker.stats();
-    let Some(guard) = worker.shared.clients.enter(client.ip()) else {
+    let Some(guard) = worker.shared.clients.acquire(client.ip()) else {
         if let Some(stats) = stats {
             stats.rejected.fetch_add(1, Relaxed);
         }
@@ -94,12 +94,12 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     let remote = Remote {
         addresses: Addresses { client, server },
         scheme,
-        is_trusted: worker.shared.trusts(client.ip()),
+        is_trusted: worker.shared.is_trusted_proxy(client.ip()),
         guard,
     };
-    let serving = Arc::clone(worker);
+    let connection_worker = Arc::clone(worker);
     worker.clients.spawn(async move {
-        if let Err(error) = connection::serve(serving, stream, remote).await {
+        if let Err(error) = connection::serve(connection_worker, stream, remote).await {
             tracing::debug!(%client, %error, "client connection closed");
         }
     });

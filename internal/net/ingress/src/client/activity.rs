@@ -30,23 +30,23 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     head_since: AtomicU64,
     write_blocked_since: AtomicU64,
-    body_awaited_since: AtomicU64,
-    body_offered_since: AtomicU64,
+    awaiting_client_body_since: AtomicU64,
+    awaiting_replica_read_since: AtomicU64,
     /// Whether a request body was dropped before its end.
-    unread: AtomicBool,
-    lingers_since: AtomicU64,
+    has_unread_body: AtomicBool,
+    lingering_since: AtomicU64,
     /// Whether the stream is shutting down.
     shutting_down: AtomicBool,
-    /// See [`Activity::keeping_open`].
-    kept_open: AtomicBool,
+    /// See [`Activity::with_shutdown_suppressed`].
+    suppress_shutdown: AtomicBool,
     /// Bytes written to the client socket.
-    sent: AtomicU64,
+    bytes_written: AtomicU64,
 }
 
 /// What to do with a connection or stream whose timer has expired.
 pub(crate) enum TimerDecision {
     /// Check again at this time.
-    Until(Instant),
+    RecheckAt(Instant),
     /// Close it: the client is too slow or has been idle too long, or the replica is not reading the request.
     Close,
 }
@@ -63,13 +63,13 @@ impl Activity {
             idle_since: AtomicU64::new(now),
             head_since: AtomicU64::new(0),
             write_blocked_since: AtomicU64::new(0),
-            body_awaited_since: AtomicU64::new(0),
-            body_offered_since: AtomicU64::new(0),
-            unread: AtomicBool::new(false),
-            lingers_since: AtomicU64::new(0),
+            awaiting_client_body_since: AtomicU64::new(0),
+            awaiting_replica_read_since: AtomicU64::new(0),
+            has_unread_body: AtomicBool::new(false),
+            lingering_since: AtomicU64::new(0),
             shutting_down: AtomicBool::new(false),
-            kept_open: AtomicBool::new(false),
-            sent: AtomicU64::new(0),
+            suppress_shutdown: AtomicBool::new(false),
+            bytes_written: AtomicU64::new(0),
         }
     }
 
@@ -80,11 +80,11 @@ impl Activity {
 
     /// Returns the number of bytes written to the client so far.
     pub(crate) fn bytes_sent(&self) -> u64 {
-        self.sent.load(Relaxed)
+        self.bytes_written.load(Relaxed)
     }
 
     /// Records that a request head is complete. Returns the start time of the request.
-    pub(crate) fn request_begins(&self) -> u64 {
+    pub(crate) fn record_request_start(&self) -> u64 {
         self.in_flight.fetch_add(1, Relaxed);
         self.served.store(1, Relaxed);
         match self.head_since.swap(0, Relaxed) {
@@ -93,11 +93,11 @@ impl Activity {
         }
     }
 
-    pub(crate) fn request_ends(&self, now: u64) {
+    pub(crate) fn record_request_end(&self, now: u64) {
         self.idle_since.store(now, Relaxed);
         self.in_flight.fetch_sub(1, Relaxed);
-        self.body_awaited_since.store(0, Relaxed);
-        self.body_offered_since.store(0, Relaxed);
+        self.awaiting_client_body_since.store(0, Relaxed);
+        self.awaiting_replica_read_since.store(0, Relaxed);
     }
 
     /// Records that the client has accepted a response chunk.
@@ -108,7 +108,7 @@ impl Activity {
         if self.in_flight.load(Relaxed) == 0 {
             self.idle_since.store(self.clock.now_micros(), Relaxed);
         }
-        for body_since in [&self.body_awaited_since, &self.body_offered_since] {
+        for body_since in [&self.awaiting_client_body_since, &self.awaiting_replica_read_since] {
             if body_since.load(Relaxed) != 0 {
                 body_since.store(self.clock.now_micros(), Relaxed);
             }
@@ -116,24 +116,24 @@ impl Activity {
     }
 
     /// Records whether the ingress is waiting for the client to send more of the request body.
-    pub(crate) fn body_awaited(&self, awaited: bool) {
-        mark(&self.body_awaited_since, awaited, self.clock);
+    pub(crate) fn set_awaiting_client_body(&self, is_waiting: bool) {
+        set_since(&self.awaiting_client_body_since, is_waiting, self.clock);
     }
 
     /// Records whether the ingress is waiting for the replica to accept a chunk of the request body.
-    pub(crate) fn body_offered(&self, offered: bool) {
-        mark(&self.body_offered_since, offered, self.clock);
+    pub(crate) fn set_awaiting_replica_read(&self, is_waiting: bool) {
+        set_since(&self.awaiting_replica_read_since, is_waiting, self.clock);
     }
 
     /// Records that a request body was dropped before its end.
-    pub(crate) fn left_unread(&self) {
-        self.unread.store(true, Relaxed);
+    pub(crate) fn record_unread_body(&self) {
+        self.has_unread_body.store(true, Relaxed);
     }
 
     /// Returns the time since which there has been nothing to read or write, or `None` if the connection is busy.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let has_request = self.in_flight.load(Relaxed) > 0 || self.head_since.load(Relaxed) != 0;
-        let has_pending_io = self.write_blocked_since.load(Relaxed) != 0 || self.unread.load(Relaxed);
+        let has_pending_io = self.write_blocked_since.load(Relaxed) != 0 || self.has_unread_body.load(Relaxed);
         if has_request || has_pending_io || self.shutting_down.load(Relaxed) {
             return None;
         }
@@ -141,14 +141,14 @@ impl Activity {
     }
 
     /// Runs `work` with stream shutdown suppressed: a shutdown reports success but leaves the stream open.
-    pub(super) fn keeping_open<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.kept_open.store(true, Relaxed);
-        let done = work();
-        self.kept_open.store(false, Relaxed);
-        done
+    pub(super) fn with_shutdown_suppressed<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.suppress_shutdown.store(true, Relaxed);
+        let result = work();
+        self.suppress_shutdown.store(false, Relaxed);
+        result
     }
 
-    fn bytes_arrived(&self) {
+    fn record_read(&self) {
         if !self.multiplexed && self.in_flight.load(Relaxed) == 0 && self.head_since.load(Relaxed) == 0 {
             self.head_since.store(self.clock.now_micros(), Relaxed);
         }
@@ -159,31 +159,31 @@ impl Activity {
         let limits = &self.limits;
         let mut next = now + limits.stall_timeout.min(limits.idle_timeout).min(limits.header_timeout);
         let idle = self.in_flight.load(Relaxed) == 0;
-        let first = self.served.load(Relaxed) == 0;
+        let is_first_request = self.served.load(Relaxed) == 0;
         let head_since = self.head_since.load(Relaxed);
-        let timeout = if first && !self.multiplexed { limits.header_timeout } else { limits.idle_timeout };
-        let bounds: [(bool, u64, Duration); 6] = [
+        let timeout = if is_first_request && !self.multiplexed { limits.header_timeout } else { limits.idle_timeout };
+        let timeouts: [(bool, u64, Duration); 6] = [
             (idle && head_since == 0, self.idle_since.load(Relaxed), timeout),
             (idle, head_since, limits.header_timeout),
             (true, self.write_blocked_since.load(Relaxed), limits.stall_timeout),
-            (!idle, self.body_awaited_since.load(Relaxed), limits.stall_timeout),
-            (!idle, self.body_offered_since.load(Relaxed), limits.stall_timeout),
-            (true, self.lingers_since.load(Relaxed), limits.header_timeout),
+            (!idle, self.awaiting_client_body_since.load(Relaxed), limits.stall_timeout),
+            (!idle, self.awaiting_replica_read_since.load(Relaxed), limits.stall_timeout),
+            (true, self.lingering_since.load(Relaxed), limits.header_timeout),
         ];
-        for (applies, since, bound) in bounds {
+        for (applies, since, limit) in timeouts {
             if applies && since != 0 {
-                let end = self.clock.instant(since) + bound;
+                let end = self.clock.instant(since) + limit;
                 if end <= now {
                     return TimerDecision::Close;
                 }
                 next = next.min(end);
             }
         }
-        TimerDecision::Until(next)
+        TimerDecision::RecheckAt(next)
     }
 }
 
-pub(crate) fn mark(since: &AtomicU64, set: bool, clock: Clock) {
+pub(crate) fn set_since(since: &AtomicU64, set: bool, clock: Clock) {
     let marked = since.load(Relaxed) != 0;
     if set && !marked {
         since.store(clock.now_micros(), Relaxed);
@@ -209,7 +209,7 @@ impl ClientStream {
         batch: Option<Arc<ReadBatch>>,
     ) -> Self {
         if !prefix.is_empty() {
-            activity.bytes_arrived();
+            activity.record_read();
         }
         ClientStream { stream, prefix, activity, batch }
     }
@@ -219,7 +219,7 @@ impl ClientStream {
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
         self.prefix = [bytes, &self.prefix].concat().into();
         if !self.prefix.is_empty() {
-            self.activity.bytes_arrived();
+            self.activity.record_read();
         }
     }
 
@@ -240,13 +240,13 @@ impl AsyncRead for ClientStream {
             buf.put_slice(&self.prefix.split_to(length));
             return Poll::Ready(Ok(()));
         }
-        if self.batch.as_ref().is_some_and(|batch| batch.is_over()) {
+        if self.batch.as_ref().is_some_and(|batch| batch.is_full()) {
             return Poll::Pending;
         }
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         if polled.is_ready() && buf.filled().len() > before {
-            self.activity.bytes_arrived();
+            self.activity.record_read();
             if let Some(batch) = &self.batch {
                 batch.count(buf.filled().len() - before);
             }
@@ -257,9 +257,9 @@ impl AsyncRead for ClientStream {
 
 impl ClientStream {
     fn record_write(&self, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        mark(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
+        set_since(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
         if let Poll::Ready(Ok(length)) = polled {
-            self.activity.sent.fetch_add(length as u64, Relaxed);
+            self.activity.bytes_written.fetch_add(length as u64, Relaxed);
         }
         polled
     }
@@ -288,7 +288,7 @@ impl AsyncWrite for ClientStream {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
         // TLS has its own buffer, so a client that does not read may block only the flush.
         if matches!(self.stream, Transport::Tls(_)) {
-            mark(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
+            set_since(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
         }
         polled
     }
@@ -297,16 +297,16 @@ impl AsyncWrite for ClientStream {
     /// response (RFC 9112, 9.6). The rest of a dropped body is therefore read and discarded, until the client stops
     /// sending or the connection times out.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.activity.kept_open.load(Relaxed) {
+        if self.activity.suppress_shutdown.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
         self.activity.shutting_down.store(true, Relaxed);
-        if self.activity.lingers_since.load(Relaxed) == 0 {
+        if self.activity.lingering_since.load(Relaxed) == 0 {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
-            if !self.activity.unread.load(Relaxed) {
+            if !self.activity.has_unread_body.load(Relaxed) {
                 return Poll::Ready(Ok(()));
             }
-            mark(&self.activity.lingers_since, true, self.activity.clock);
+            set_since(&self.activity.lingering_since, true, self.activity.clock);
         }
         let mut discarded = [0; 8 * 1024];
         loop {

@@ -14,10 +14,10 @@ use jaco_types::client_network;
 ///
 /// A lone client may use an eighth. The share shrinks with the square of the free fraction, so it takes hundreds of
 /// greedy clients to exhaust the total. With a fixed fraction of the free amount, about sixty would suffice.
-fn share(free: usize, total: usize) -> usize {
+fn fair_share(free: usize, total: usize) -> usize {
     // (total / 8) × (free / (total × 7/8))²
-    let share = (free as u128).pow(2).saturating_mul(8).checked_div(49 * total as u128).unwrap_or(0);
-    usize::try_from(share).unwrap_or(usize::MAX)
+    let fair_share = (free as u128).pow(2).saturating_mul(8).checked_div(49 * total as u128).unwrap_or(0);
+    usize::try_from(fair_share).unwrap_or(usize::MAX)
 }
 
 /// Counts and limits connections per client.
@@ -51,27 +51,28 @@ impl ClientLimiter {
     }
 
     /// Counts a new connection. Returns `None` if it would exceed a limit.
-    pub(crate) fn enter(self: &Arc<Self>, client: IpAddr) -> Option<ClientGuard> {
+    pub(crate) fn acquire(self: &Arc<Self>, client: IpAddr) -> Option<ClientGuard> {
         let client = client_network(client);
         let mut counts = self.counts();
         let free = self.max.checked_sub(counts.total + 1)?;
-        let own = counts.by_client.get(&client).map_or(0, |own| own.connections);
-        if own >= self.max_per_client || own as usize >= share(free as usize, self.max as usize) {
+        let client_usage = counts.by_client.get(&client).map_or(0, |client_usage| client_usage.connections);
+        if client_usage >= self.max_per_client || client_usage as usize >= fair_share(free as usize, self.max as usize)
+        {
             return None;
         }
         counts.total += 1;
-        let own = counts.by_client.entry(client).or_default();
-        own.connections += 1;
-        let memory = Arc::clone(&own.memory);
-        Some(ClientGuard { count: Arc::clone(self), client, memory })
+        let client_usage = counts.by_client.entry(client).or_default();
+        client_usage.connections += 1;
+        let memory = Arc::clone(&client_usage.memory);
+        Some(ClientGuard { limiter: Arc::clone(self), client, memory })
     }
 
-    fn leave(&self, client: IpAddr) {
+    fn release(&self, client: IpAddr) {
         let mut counts = self.counts();
         counts.total = counts.total.saturating_sub(1);
-        if let Some(own) = counts.by_client.get_mut(&client) {
-            own.connections = own.connections.saturating_sub(1);
-            if own.connections == 0 {
+        if let Some(client_usage) = counts.by_client.get_mut(&client) {
+            client_usage.connections = client_usage.connections.saturating_sub(1);
+            if client_usage.connections == 0 {
                 counts.by_client.remove(&client);
             }
         }
@@ -80,7 +81,7 @@ impl ClientLimiter {
 
 /// Keeps a client connection counted until it is dropped.
 pub(crate) struct ClientGuard {
-    count: Arc<ClientLimiter>,
+    limiter: Arc<ClientLimiter>,
     client: IpAddr,
     memory: Arc<Budget>,
 }
@@ -94,7 +95,7 @@ impl ClientGuard {
 
 impl Drop for ClientGuard {
     fn drop(&mut self) {
-        self.count.leave(self.client);
+        self.limiter.release(self.client);
     }
 }
 
@@ -105,10 +106,11 @@ pub(crate) struct Budget(AtomicUsize);
 impl Budget {
     /// Reserves bytes for a client, within a total limit of `max` and a per-client limit of `max_per_client`. Returns
     /// false if a limit would be exceeded.
-    pub(crate) fn take(&self, client: &Budget, bytes: usize, (max, max_per_client): (usize, usize)) -> bool {
-        let all = self.add(bytes);
-        let own = client.add(bytes);
-        let granted = max.checked_sub(all).is_some_and(|free| own <= max_per_client.min(share(free, max)));
+    pub(crate) fn reserve(&self, client: &Budget, bytes: usize, (max, max_per_client): (usize, usize)) -> bool {
+        let total = self.add(bytes);
+        let client_usage = client.add(bytes);
+        let granted =
+            max.checked_sub(total).is_some_and(|free| client_usage <= max_per_client.min(fair_share(free, max)));
         if !granted {
             self.release(client, bytes);
         }
@@ -135,20 +137,20 @@ mod tests {
     /// memory for its requests.
     #[test]
     fn hundreds_of_greedy_clients_leave_capacity_for_another() {
-        let (all, limits) = (Budget::default(), (2048 * MIB, 256 * MIB));
+        let (total, limits) = (Budget::default(), (2048 * MIB, 256 * MIB));
         let clients = Arc::new(ClientLimiter::new(32_768, 4096));
         let mut held = Vec::new();
         for number in 0..=u8::MAX {
             let (client, before) = (Budget::default(), held.len());
-            while all.take(&client, MIB / 16, limits) {}
-            held.extend(std::iter::from_fn(|| clients.enter([192, 0, 2, number].into())));
+            while total.reserve(&client, MIB / 16, limits) {}
+            held.extend(std::iter::from_fn(|| clients.acquire([192, 0, 2, number].into())));
             if number == 0 {
                 assert_eq!((client.0.load(Relaxed), held.len() - before), (256 * MIB, 4096), "alone it has an eighth");
             }
         }
         let new_client = Budget::default();
-        assert!(all.take(&new_client, MIB / 8, limits), "{} MiB are held", all.0.load(Relaxed) / MIB);
-        let connections: Vec<_> = (0..2).map_while(|_| clients.enter([198, 51, 100, 1].into())).collect();
+        assert!(total.reserve(&new_client, MIB / 8, limits), "{} MiB are held", total.0.load(Relaxed) / MIB);
+        let connections: Vec<_> = (0..2).map_while(|_| clients.acquire([198, 51, 100, 1].into())).collect();
         assert_eq!(connections.len(), 2, "beside {}", held.len());
     }
 }

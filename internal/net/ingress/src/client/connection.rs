@@ -18,7 +18,7 @@ use crate::client::http1::Http1Connection;
 use crate::client::http2::Http2Connection;
 use crate::client::opening::{self, Opened, Remote};
 use crate::client::read_batch::ReadBatch;
-use crate::client::transport::{Replay, Transport};
+use crate::client::transport::{PushbackStream, Transport};
 use crate::listen;
 use crate::routes::live_route::LiveRoute;
 use crate::upstream::relay::relay;
@@ -33,7 +33,7 @@ const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Each stage is boxed, so that an idle connection holds only the memory for its current stage and protocol.
 pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Remote) -> io::Result<()> {
     let opening = Box::pin(async {
-        listen::prepare(&stream)?;
+        listen::set_socket_options(&stream)?;
         with_setup_timeout(&worker, opening::open(&worker, stream, &mut remote)).await?
     });
     let result = match opening.await {
@@ -48,7 +48,7 @@ pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Re
     result
 }
 
-async fn pass_through(worker: &Worker, remote: &Remote, stream: Replay, route: &LiveRoute) -> io::Result<()> {
+async fn pass_through(worker: &Worker, remote: &Remote, stream: PushbackStream, route: &LiveRoute) -> io::Result<()> {
     if !route.allows(remote.addresses.client.ip().to_canonical()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
@@ -95,7 +95,7 @@ async fn serve_http(
 /// Runs a connection setup step, with the same timeout as a request head.
 async fn with_setup_timeout<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
-        done = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(done?),
+        result = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(result?),
         () = grace_period_elapsed(worker) => Err(io::Error::other("the ingress is shutting down")),
     }
 }
@@ -118,7 +118,7 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
         }
         while timer.as_mut().poll(cx).is_ready() {
             match activity.decision(Instant::now()) {
-                TimerDecision::Until(next) => timer.as_mut().reset(next.into()),
+                TimerDecision::RecheckAt(next) => timer.as_mut().reset(next.into()),
                 TimerDecision::Close => return Poll::Ready(()),
             }
         }

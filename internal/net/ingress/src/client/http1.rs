@@ -38,7 +38,7 @@ enum State {
 }
 
 struct Serving {
-    connection: http1::UpgradeableConnection<TokioIo<ClientStream>, Requests>,
+    connection: http1::UpgradeableConnection<TokioIo<ClientStream>, RequestService>,
     /// When to check whether the connection can be parked. `None` once it is closing.
     next_check: Option<Pin<Box<Sleep>>>,
 }
@@ -108,7 +108,7 @@ impl Serving {
             .header_read_timeout(None)
             .max_header_size(limits.header_bytes)
             .max_buf_size(limits.header_bytes)
-            .serve_connection(TokioIo::new(stream), Requests(Arc::clone(client)))
+            .serve_connection(TokioIo::new(stream), RequestService(Arc::clone(client)))
             .with_upgrades();
         Box::new(Serving { connection, next_check: Some(Box::pin(sleep(limits.park_after))) })
     }
@@ -132,7 +132,7 @@ impl Serving {
     /// or write. If it has, it completes that first and then really closes the connection.
     fn poll_release(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         self.close_gracefully();
-        client.activity.keeping_open(|| Pin::new(&mut self.connection).poll(cx))
+        client.activity.with_shutdown_suppressed(|| Pin::new(&mut self.connection).poll(cx))
     }
 
     fn close_gracefully(&mut self) {
@@ -142,9 +142,9 @@ impl Serving {
 }
 
 /// Passes a connection's requests to the proxy.
-struct Requests(Arc<ClientConnection>);
+struct RequestService(Arc<ClientConnection>);
 
-impl Service<Request<Incoming>> for Requests {
+impl Service<Request<Incoming>> for RequestService {
     type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;

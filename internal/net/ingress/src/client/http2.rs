@@ -39,7 +39,7 @@ pub(super) struct Http2Connection {
     is_paused: bool,
     /// The connection-level flow control window.
     window: u32,
-    pings: Pings,
+    keep_alive: KeepAlive,
 }
 
 impl Http2Connection {
@@ -60,7 +60,7 @@ impl Http2Connection {
             .initial_connection_window_size(limits.http2_window)
             .handshake(stream)
             .await?;
-        let pings = Pings::new(inner.ping_pong(), limits);
+        let keep_alive = KeepAlive::new(inner.ping_pong(), limits);
         let window = limits.http2_window;
         Ok(Http2Connection {
             inner,
@@ -69,7 +69,7 @@ impl Http2Connection {
             window,
             client,
             batch,
-            pings,
+            keep_alive,
         })
     }
 
@@ -89,7 +89,7 @@ impl Http2Connection {
                 }
             }
             if !self.is_paused && self.batch.has_read() {
-                self.pings.record_activity();
+                self.keep_alive.record_activity();
             }
             self.is_paused = self.read_ahead.poll_reserved(cx).is_pending();
             self.adjust_window();
@@ -97,13 +97,13 @@ impl Http2Connection {
                 self.batch.end();
                 break;
             }
-            let may_have_more = self.batch.is_over();
+            let may_have_more = self.batch.is_full();
             self.batch.begin();
             if !may_have_more {
                 break;
             }
         }
-        self.pings.poll_timeout(cx).map(Ok)
+        self.keep_alive.poll_timeout(cx).map(Ok)
     }
 
     /// Adjusts the connection window. A replica may block a call for a long time, and such calls must not use up the
@@ -136,7 +136,7 @@ impl Http2Connection {
 }
 
 /// Pings an inactive client to check that it is still alive. A bidirectional streaming call has no other timeout.
-struct Pings {
+struct KeepAlive {
     inner: Option<PingPong>,
     interval: Duration,
     timeout: Duration,
@@ -145,12 +145,12 @@ struct Pings {
     timer: Pin<Box<Sleep>>,
 }
 
-impl Pings {
+impl KeepAlive {
     fn new(inner: Option<PingPong>, limits: &Limits) -> Self {
         let interval = limits.stall_timeout;
         let timeout = limits.ping_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));
-        Pings { inner, interval, timeout, last_read_at: Instant::now(), is_ping_pending: false, timer }
+        KeepAlive { inner, interval, timeout, last_read_at: Instant::now(), is_ping_pending: false, timer }
     }
 
     fn record_activity(&mut self) {

@@ -17,62 +17,62 @@ const CHUNK_BYTES: usize = 16 * 1024;
 
 /// The request's handle to the body. Dropping it discards the buffered data and any data that arrives later.
 pub(crate) struct Http2Body {
-    inbox: Arc<Mutex<Inbox>>,
+    buffer: Arc<Mutex<BodyBuffer>>,
     /// Bytes that remain to be read, if the client declared a length.
     remaining: Option<u64>,
 }
 
 /// The connection's handle to the same body.
-pub(super) struct BodyHandle(Weak<Mutex<Inbox>>);
+pub(super) struct BodyHandle(Weak<Mutex<BodyBuffer>>);
 
-struct Inbox {
+struct BodyBuffer {
     stream: RecvStream,
     buffered: ChunkQueue,
     /// Set when no more data will arrive. Holds the error if the client aborted.
     end: Option<Result<(), h2::Error>>,
     /// The task that reads the body.
-    reader: Waker,
+    reader_waker: Waker,
     /// The connection's task, if it is waiting for the buffer to shrink.
-    connection: Option<Waker>,
+    connection_waker: Option<Waker>,
 }
 
-fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
-    inbox.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(buffer: &Mutex<BodyBuffer>) -> MutexGuard<'_, BodyBuffer> {
+    buffer.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Http2Body {
     pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, BodyHandle) {
         let buffered = ChunkQueue::default();
-        let reader = Waker::noop().clone();
-        let inbox = Inbox { stream, buffered, end: None, reader, connection: None };
-        let inbox = Arc::new(Mutex::new(inbox));
-        let handle = BodyHandle(Arc::downgrade(&inbox));
-        (Http2Body { inbox, remaining: length }, handle)
+        let reader_waker = Waker::noop().clone();
+        let buffer = BodyBuffer { stream, buffered, end: None, reader_waker, connection_waker: None };
+        let buffer = Arc::new(Mutex::new(buffer));
+        let handle = BodyHandle(Arc::downgrade(&buffer));
+        (Http2Body { buffer, remaining: length }, handle)
     }
 }
 
 impl BodyHandle {
     /// Packs the frames that have arrived, and returns the number of buffered bytes, or `None` if the body was dropped.
     pub(super) fn collect(&self) -> Option<usize> {
-        let inbox = self.0.upgrade()?;
-        let mut inbox = lock(&inbox);
-        inbox.collect();
-        Some(inbox.buffered.bytes)
+        let buffer = self.0.upgrade()?;
+        let mut buffer = lock(&buffer);
+        buffer.collect();
+        Some(buffer.buffered.bytes)
     }
 
     /// Wakes `task` when a chunk is read or the body is dropped.
     pub(super) fn wake_on_read(&self, task: &Waker) {
-        if let Some(inbox) = self.0.upgrade() {
-            lock(&inbox).connection = Some(task.clone());
+        if let Some(buffer) = self.0.upgrade() {
+            lock(&buffer).connection_waker = Some(task.clone());
         }
     }
 }
 
-impl Inbox {
+impl BodyBuffer {
     fn collect(&mut self) {
         // `h2` keeps one waker per stream. Always poll with the reader's waker, even when the connection task collects
         // the frames.
-        let mut cx = Context::from_waker(&self.reader);
+        let mut cx = Context::from_waker(&self.reader_waker);
         while self.end.is_none()
             && let Poll::Ready(next) = self.stream.poll_data(&mut cx)
         {
@@ -88,13 +88,13 @@ impl Inbox {
     fn release_window(&mut self, bytes: usize) {
         // This fails only if more bytes are released than have arrived.
         let _released = self.stream.flow_control().release_capacity(bytes);
-        if let Some(connection) = self.connection.take() {
-            connection.wake();
+        if let Some(connection_waker) = self.connection_waker.take() {
+            connection_waker.wake();
         }
     }
 }
 
-impl Drop for Inbox {
+impl Drop for BodyBuffer {
     fn drop(&mut self) {
         self.release_window(self.buffered.bytes);
     }
@@ -106,27 +106,27 @@ impl Body for Http2Body {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let body = self.get_mut();
-        let mut inbox = lock(&body.inbox);
-        inbox.reader.clone_from(cx.waker());
-        inbox.collect();
-        if let Some(Err(error)) = inbox.end.take_if(|end| end.is_err()) {
+        let mut buffer = lock(&body.buffer);
+        buffer.reader_waker.clone_from(cx.waker());
+        buffer.collect();
+        if let Some(Err(error)) = buffer.end.take_if(|end| end.is_err()) {
             return Poll::Ready(Some(Err(error)));
         }
-        if let Some(chunk) = inbox.buffered.pop() {
-            inbox.release_window(chunk.len());
+        if let Some(chunk) = buffer.buffered.pop() {
+            buffer.release_window(chunk.len());
             body.remaining = body.remaining.map(|bytes| bytes.saturating_sub(chunk.len() as u64));
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
-        if inbox.end.is_none() {
+        if buffer.end.is_none() {
             return Poll::Pending;
         }
-        let trailers = ready!(inbox.stream.poll_trailers(cx))?;
+        let trailers = ready!(buffer.stream.poll_trailers(cx))?;
         Poll::Ready(trailers.map(|fields| Ok(Frame::trailers(fields))))
     }
 
     fn is_end_stream(&self) -> bool {
-        let inbox = lock(&self.inbox);
-        inbox.buffered.bytes == 0 && !matches!(inbox.end, Some(Err(_))) && inbox.stream.is_end_stream()
+        let buffer = lock(&self.buffer);
+        buffer.buffered.bytes == 0 && !matches!(buffer.end, Some(Err(_))) && buffer.stream.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::client::admission::ClientGuard;
 use crate::client::rates::Subject;
-use crate::client::transport::{Replay, Transport};
+use crate::client::transport::{PushbackStream, Transport};
 use crate::listen::Scheme;
 use crate::proxy_protocol::{self, Addresses, Parsed};
 use crate::routes::compiled::TlsTarget;
@@ -42,20 +42,20 @@ pub(super) enum Opened {
         prefix: Bytes,
         multiplexed: bool,
     },
-    Passthrough(Replay, Arc<LiveRoute>),
+    Passthrough(PushbackStream, Arc<LiveRoute>),
 }
 
 /// Determines the protocol of a connection. The caller sets the timeout. After a PROXY header, `remote` is the client
 /// named in that header.
 pub(super) async fn open(worker: &Worker, stream: TcpStream, remote: &mut Remote) -> io::Result<Opened> {
-    let mut stream = Replay::new(stream);
+    let mut stream = PushbackStream::new(stream);
     if remote.is_trusted
         && let Some(addresses) = read_proxy_header(&mut stream).await?
     {
         let client = addresses.client.ip();
-        remote.guard = worker.shared.clients.enter(client).ok_or_else(|| reject(worker, "too many connections"))?;
+        remote.guard = worker.shared.clients.acquire(client).ok_or_else(|| reject(worker, "too many connections"))?;
         remote.addresses = addresses;
-        remote.is_trusted = worker.shared.trusts(client);
+        remote.is_trusted = worker.shared.is_trusted_proxy(client);
     }
     match remote.scheme {
         Scheme::Http => detect_version(Transport::Plain(stream)).await,
@@ -63,10 +63,10 @@ pub(super) async fn open(worker: &Worker, stream: TcpStream, remote: &mut Remote
     }
 }
 
-async fn open_tls(worker: &Worker, mut stream: Replay, remote: &mut Remote) -> io::Result<Opened> {
+async fn open_tls(worker: &Worker, mut stream: PushbackStream, remote: &mut Remote) -> io::Result<Opened> {
     let shared = &worker.shared;
-    let mut read = Vec::new();
-    let hello = read_hello(&mut stream, &mut read).await?;
+    let mut buffer = Vec::new();
+    let hello = read_hello(&mut stream, &mut buffer).await?;
     // Clients send no server name when they connect to an IP address.
     let name = hello
         .as_ref()
@@ -75,21 +75,21 @@ async fn open_tls(worker: &Worker, mut stream: Replay, remote: &mut Remote) -> i
     let target = shared.table.load().tls_target(name.as_deref());
     let acceptor = match target {
         TlsTarget::Passthrough(route) => {
-            stream.put_back(&read);
+            stream.put_back(&buffer);
             return Ok(Opened::Passthrough(stream, route));
         }
         TlsTarget::Certificate(acceptor) => acceptor,
-        TlsTarget::NoCertificate => shared.placeholder()?,
+        TlsTarget::NoCertificate => shared.placeholder_acceptor()?,
     };
-    drop(read);
+    drop(buffer);
     if !remote.is_trusted {
-        let taken = shared.rates.take(
+        let rate_check = shared.rate_limiter.try_acquire(
             Subject::Handshakes,
             remote.addresses.client.ip(),
             shared.limits.handshakes,
             shared.clock.now_micros(),
         );
-        taken.map_err(|_wait| reject(worker, "too many handshakes"))?;
+        rate_check.map_err(|_wait| reject(worker, "too many handshakes"))?;
     }
     detect_version(Transport::Tls(Box::new(acceptor.accept(hello?, stream).await?))).await
 }
@@ -102,39 +102,39 @@ fn reject(worker: &Worker, reason: &str) -> io::Error {
 }
 
 /// Appends the next bytes to `read`, and returns them.
-async fn read_more<'a>(stream: &mut Replay, read: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
-    let before = read.len();
+async fn read_more<'a>(stream: &mut PushbackStream, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
+    let before = buffer.len();
     if before >= MAX_BYTES {
         return Err(io::Error::other("the client's first message is too large"));
     }
-    read.reserve(READ_BYTES);
-    if stream.take(READ_BYTES as u64).read_buf(read).await? == 0 {
+    buffer.reserve(READ_BYTES);
+    if stream.take(READ_BYTES as u64).read_buf(buffer).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(read.get(before..).unwrap_or_default())
+    Ok(buffer.get(before..).unwrap_or_default())
 }
 
-async fn read_proxy_header(stream: &mut Replay) -> io::Result<Option<Addresses>> {
-    let mut read = Vec::new();
+async fn read_proxy_header(stream: &mut PushbackStream) -> io::Result<Option<Addresses>> {
+    let mut buffer = Vec::new();
     let (length, addresses) = loop {
-        read_more(stream, &mut read).await?;
-        match proxy_protocol::parse(&read) {
+        read_more(stream, &mut buffer).await?;
+        match proxy_protocol::parse(&buffer) {
             Parsed::Incomplete => {}
             Parsed::NoHeader => break (0, None),
             Parsed::Malformed => return Err(io::Error::other("malformed PROXY header")),
             Parsed::Header(length, addresses) => break (length, addresses),
         }
     };
-    stream.put_back(read.get(length..).unwrap_or_default());
+    stream.put_back(buffer.get(length..).unwrap_or_default());
     Ok(addresses)
 }
 
 /// Reads the ClientHello. The inner error means that the bytes are not TLS. The service that publishes port 443 may
 /// still understand them.
-async fn read_hello(stream: &mut Replay, read: &mut Vec<u8>) -> io::Result<io::Result<ClientHello>> {
+async fn read_hello(stream: &mut PushbackStream, buffer: &mut Vec<u8>) -> io::Result<io::Result<ClientHello>> {
     let mut reader = HelloReader::default();
     loop {
-        if let Some(result) = reader.read(read_more(stream, read).await?).transpose() {
+        if let Some(result) = reader.read(read_more(stream, buffer).await?).transpose() {
             return Ok(result);
         }
     }
@@ -142,12 +142,12 @@ async fn read_hello(stream: &mut Replay, read: &mut Vec<u8>) -> io::Result<io::R
 
 /// Reads until the HTTP version is known. A client sends the HTTP/2 preface even after ALPN.
 async fn detect_version(mut transport: Transport) -> io::Result<Opened> {
-    let mut read = Vec::with_capacity(HTTP2_PREFACE.len());
-    while HTTP2_PREFACE.starts_with(&read) && read.len() < HTTP2_PREFACE.len() {
-        let missing = (HTTP2_PREFACE.len() - read.len()) as u64;
-        if (&mut transport).take(missing).read_buf(&mut read).await? == 0 {
+    let mut buffer = Vec::with_capacity(HTTP2_PREFACE.len());
+    while HTTP2_PREFACE.starts_with(&buffer) && buffer.len() < HTTP2_PREFACE.len() {
+        let missing = (HTTP2_PREFACE.len() - buffer.len()) as u64;
+        if (&mut transport).take(missing).read_buf(&mut buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    Ok(Opened::Http { transport, multiplexed: read == HTTP2_PREFACE, prefix: read.into() })
+    Ok(Opened::Http { transport, multiplexed: buffer == HTTP2_PREFACE, prefix: buffer.into() })
 }

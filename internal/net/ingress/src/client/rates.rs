@@ -38,13 +38,19 @@ pub(crate) struct RateLimiter(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    paid_until: HashMap<(Subject, ClientKey), u64>,
+    refilled_at: HashMap<(Subject, ClientKey), u64>,
     swept_at: u64,
 }
 
 impl RateLimiter {
     /// Counts one use at `now`, in microseconds. If the limit is exceeded, returns how long the client must wait.
-    pub(crate) fn take(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
+    pub(crate) fn try_acquire(
+        &self,
+        subject: Subject,
+        client: IpAddr,
+        limit: RateLimit,
+        now: u64,
+    ) -> Result<(), Duration> {
         self.with_entry(subject, client, now, |until| charge(*until, limit, now).map(|next| *until = next))
     }
 
@@ -55,24 +61,24 @@ impl RateLimiter {
 
     fn with_entry<T>(&self, subject: Subject, client: IpAddr, now: u64, work: impl FnOnce(&mut u64) -> T) -> T {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Entries { paid_until, swept_at } = &mut *entries;
+        let Entries { refilled_at, swept_at } = &mut *entries;
         if now >= *swept_at + SWEEP_INTERVAL_MICROS {
-            paid_until.retain(|_, until| *until > now);
-            paid_until.shrink_to(2 * paid_until.len());
+            refilled_at.retain(|_, until| *until > now);
+            refilled_at.shrink_to(2 * refilled_at.len());
             *swept_at = now;
         }
         let mut client_key = ClientKey::Client(client_network(client));
-        if paid_until.len() >= MAX_CLIENTS && !paid_until.contains_key(&(subject, client_key)) {
-            client_key = ClientKey::Shared(paid_until.hasher().hash_one(client_key) % SHARED_ENTRIES);
+        if refilled_at.len() >= MAX_CLIENTS && !refilled_at.contains_key(&(subject, client_key)) {
+            client_key = ClientKey::Shared(refilled_at.hasher().hash_one(client_key) % SHARED_ENTRIES);
         }
-        work(paid_until.entry((subject, client_key)).or_default())
+        work(refilled_at.entry((subject, client_key)).or_default())
     }
 }
 
 /// Returns an entry's value after one more use, or the delay until that use is allowed.
-fn charge(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
+fn charge(refilled_at: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
     let cost = 1_000_000 / u64::from(limit.per_second.max(1));
-    let next = now.max(paid_until) + cost;
+    let next = now.max(refilled_at) + cost;
     let latest = now + cost * u64::from(limit.burst);
     if next <= latest { Ok(next) } else { Err(Duration::from_micros(next - latest)) }
 }
@@ -83,7 +89,9 @@ mod tests {
 
     fn granted(rates: &RateLimiter, client: u32, tries: usize, now: u64) -> usize {
         let limit = RateLimit { per_second: 20, burst: 100 };
-        (0..tries).filter(|_| rates.take(Subject::Route(1), client.to_be_bytes().into(), limit, now).is_ok()).count()
+        (0..tries)
+            .filter(|_| rates.try_acquire(Subject::Route(1), client.to_be_bytes().into(), limit, now).is_ok())
+            .count()
     }
 
     #[test]
@@ -95,7 +103,7 @@ mod tests {
     #[test]
     fn many_clients_neither_exhaust_memory_nor_disable_the_limit() {
         let rates = RateLimiter::default();
-        let entries = || rates.0.lock().unwrap().paid_until.len();
+        let entries = || rates.0.lock().unwrap().refilled_at.len();
         assert!((0..MAX_CLIENTS as u32 + 5000).all(|client| granted(&rates, client, 1, 0) == 1));
         assert!(entries() <= MAX_CLIENTS + SHARED_ENTRIES as usize);
         assert!((1..=100).contains(&granted(&rates, u32::MAX, 500, 0)));

@@ -25,7 +25,7 @@ pub(super) struct ReadAhead {
     /// Bytes buffered for [bidirectional](Exchange::is_bidirectional) requests.
     bidirectional_bytes: usize,
     /// The connection's share of the pool.
-    share: Budget,
+    pool_usage: Budget,
     /// Bytes borrowed from the pool.
     borrowed: usize,
     /// Bytes reserved from the client's request memory.
@@ -38,7 +38,7 @@ impl ReadAhead {
             client,
             uploads: Vec::new(),
             bidirectional_bytes: 0,
-            share: Budget::default(),
+            pool_usage: Budget::default(),
             borrowed: 0,
             reserved: 0,
         }
@@ -59,31 +59,31 @@ impl ReadAhead {
         let mut bytes = 0;
         self.bidirectional_bytes = 0;
         self.uploads.retain(|(upload, exchange)| {
-            let Some(waiting) = upload.collect() else { return false };
-            bytes += waiting;
+            let Some(buffered) = upload.collect() else { return false };
+            bytes += buffered;
             if exchange.upgrade().is_some_and(|exchange| exchange.is_bidirectional()) {
-                self.bidirectional_bytes += waiting;
+                self.bidirectional_bytes += buffered;
             }
             true
         });
-        let due = bytes.saturating_sub(self.uploads.len().min(MAX_COUNTED_UPLOADS) * UPLOAD_BYTES);
+        let needed = bytes.saturating_sub(self.uploads.len().min(MAX_COUNTED_UPLOADS) * UPLOAD_BYTES);
         // Keep one more step than needed, so that small changes do not touch the budgets every time.
-        self.shrink_to(if due == 0 { 0 } else { due.next_multiple_of(STEP_BYTES) + STEP_BYTES });
-        if due > 0 {
+        self.shrink_to(if needed == 0 { 0 } else { needed.next_multiple_of(STEP_BYTES) + STEP_BYTES });
+        if needed > 0 {
             self.uploads.iter().for_each(|(upload, _)| upload.wake_on_read(cx.waker()));
         }
-        if self.reserve(due) { Poll::Ready(()) } else { Poll::Pending }
+        if self.reserve(needed) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Reserves memory for `needed` bytes. A bidirectional request must not wait for the pool: the client's window
     /// updates for the response would remain unread, so the replica would never read the body. It uses the client's own
     /// memory budget instead.
-    fn reserve(&mut self, due: usize) -> bool {
+    fn reserve(&mut self, needed: usize) -> bool {
         let shared = &self.client.worker.shared;
         // The window already limits each connection.
         let max = (shared.limits.read_ahead, usize::MAX);
-        while self.borrowed + self.reserved < due {
-            if shared.read_ahead.take(&self.share, STEP_BYTES, max) {
+        while self.borrowed + self.reserved < needed {
+            if shared.read_ahead.reserve(&self.pool_usage, STEP_BYTES, max) {
                 self.borrowed += STEP_BYTES;
             } else if self.bidirectional_bytes > 0 && self.client.reserve(STEP_BYTES) {
                 self.reserved += STEP_BYTES;
@@ -104,7 +104,7 @@ impl ReadAhead {
         self.reserved -= from_client;
         self.client.release(from_client);
         self.borrowed -= surplus - from_client;
-        self.client.worker.shared.read_ahead.release(&self.share, surplus - from_client);
+        self.client.worker.shared.read_ahead.release(&self.pool_usage, surplus - from_client);
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct ReadBatch(AtomicUsize);
 impl ReadBatch {
     /// Returns whether the batch has ended. If so, the socket stays pending without waking any task, and the connection
     /// must begin the next batch and read again.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.0.load(Relaxed) >= BATCH_BYTES
     }
 

@@ -12,18 +12,18 @@ use tokio::net::TcpStream;
 use crate::client::small_writes::SmallWrites;
 
 /// A socket that first returns the bytes that were read ahead.
-pub(crate) struct Replay {
+pub(crate) struct PushbackStream {
     socket: SmallWrites<TcpStream>,
-    ahead: Bytes,
+    pushed_back: Bytes,
 }
 
-impl Replay {
+impl PushbackStream {
     pub(super) fn new(socket: TcpStream) -> Self {
-        Replay { socket: SmallWrites(socket), ahead: Bytes::new() }
+        PushbackStream { socket: SmallWrites(socket), pushed_back: Bytes::new() }
     }
 
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
-        self.ahead = [bytes, &self.ahead].concat().into();
+        self.pushed_back = [bytes, &self.pushed_back].concat().into();
     }
 
     fn writer(&mut self) -> &mut SmallWrites<TcpStream> {
@@ -31,21 +31,21 @@ impl Replay {
     }
 }
 
-impl AsyncRead for Replay {
+impl AsyncRead for PushbackStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.ahead.is_empty() {
+        if self.pushed_back.is_empty() {
             return Pin::new(&mut self.socket).poll_read(cx, buf);
         }
-        let length = self.ahead.len().min(buf.remaining());
-        buf.put_slice(&self.ahead.split_to(length));
+        let length = self.pushed_back.len().min(buf.remaining());
+        buf.put_slice(&self.pushed_back.split_to(length));
         Poll::Ready(Ok(()))
     }
 }
 
 /// The stream that carries a client's HTTP traffic.
 pub(crate) enum Transport {
-    Plain(Replay),
-    Tls(Box<WebStream<Replay>>),
+    Plain(PushbackStream),
+    Tls(Box<WebStream<PushbackStream>>),
 }
 
 impl Transport {
@@ -97,5 +97,5 @@ macro_rules! delegate_writes {
     };
 }
 
-delegate_writes!(Replay);
+delegate_writes!(PushbackStream);
 delegate_writes!(Transport);

@@ -21,10 +21,10 @@ const RERANK_INTERVAL_MS: u64 = 1000;
 /// The eviction order: unconfirmed flows before confirmed ones, then least recently used first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    proven: bool,
+    is_confirmed: bool,
     used_ms: u64,
     /// Breaks ties between flows that were last used at the same time.
-    number: u64,
+    sequence: u64,
 }
 
 /// All flows of a node, each with a caller-defined value.
@@ -34,7 +34,7 @@ pub(super) struct FlowTable<T> {
     flows: HashMap<FlowKey, (Rank, T)>,
     ranked: BTreeMap<Rank, FlowKey>,
     ranked_by_client: HashMap<IpAddr, BTreeMap<Rank, FlowKey>>,
-    last_number: u64,
+    last_sequence: u64,
 }
 
 impl<T> FlowTable<T> {
@@ -45,7 +45,7 @@ impl<T> FlowTable<T> {
             flows: HashMap::new(),
             ranked: BTreeMap::new(),
             ranked_by_client: HashMap::new(),
-            last_number: 0,
+            last_sequence: 0,
         }
     }
 
@@ -53,10 +53,10 @@ impl<T> FlowTable<T> {
     /// client has already received a response.
     pub(super) fn touch(&mut self, key: &FlowKey, now_ms: u64, responded: impl FnOnce(&T) -> bool) -> Option<&T> {
         let (rank, flow) = self.flows.get(key)?;
-        let proven = rank.proven || responded(flow);
-        if proven != rank.proven || now_ms >= rank.used_ms + RERANK_INTERVAL_MS {
+        let is_confirmed = rank.is_confirmed || responded(flow);
+        if is_confirmed != rank.is_confirmed || now_ms >= rank.used_ms + RERANK_INTERVAL_MS {
             let (before, flow) = self.unrank(key)?;
-            self.rank(*key, Rank { proven, used_ms: now_ms, ..before }, flow);
+            self.rank(*key, Rank { is_confirmed, used_ms: now_ms, ..before }, flow);
         }
         self.flows.get(key).map(|(_, flow)| flow)
     }
@@ -70,8 +70,8 @@ impl<T> FlowTable<T> {
             None => None,
         };
         let evicted = evicted.map(|(_, key)| *key).and_then(|key| self.unrank(&key));
-        self.last_number += 1;
-        self.rank(key, Rank { proven: false, used_ms: now_ms, number: self.last_number }, flow);
+        self.last_sequence += 1;
+        self.rank(key, Rank { is_confirmed: false, used_ms: now_ms, sequence: self.last_sequence }, flow);
         evicted.map(|(_, flow)| flow)
     }
 
@@ -93,9 +93,9 @@ impl<T> FlowTable<T> {
         let (rank, flow) = self.flows.remove(key)?;
         self.ranked.remove(&rank);
         let client = client_network(key.1.ip());
-        if let Some(own) = self.ranked_by_client.get_mut(&client) {
-            own.remove(&rank);
-            if own.is_empty() {
+        if let Some(client_flows) = self.ranked_by_client.get_mut(&client) {
+            client_flows.remove(&rank);
+            if client_flows.is_empty() {
                 self.ranked_by_client.remove(&client);
             }
         }

@@ -29,7 +29,7 @@ struct Socket {
 /// Caches the port owners. Ports are retried every second, which is too often for a new lookup.
 #[derive(Default)]
 pub(super) struct PortOwners {
-    known: BTreeMap<PortKey, (Instant, String)>,
+    cache: BTreeMap<PortKey, (Instant, String)>,
 }
 
 impl PortOwners {
@@ -39,40 +39,40 @@ impl PortOwners {
             return format!("failed to open the port: {error}");
         }
         let now = Instant::now();
-        match self.known.get(&key) {
+        match self.cache.get(&key) {
             Some((since, text)) if now.duration_since(*since) < OWNER_TTL => text.clone(),
-            None if self.known.len() >= MAX_LOOKUPS => IN_USE.to_owned(),
+            None if self.cache.len() >= MAX_LOOKUPS => IN_USE.to_owned(),
             Some(_) | None => {
                 let text = describe_owner(key);
-                self.known.insert(key, (now, text.clone()));
+                self.cache.insert(key, (now, text.clone()));
                 text
             }
         }
     }
 
     /// Forgets ports that have been opened or are no longer published.
-    pub(super) fn retain(&mut self, fails: impl Fn(&PortKey) -> bool) {
-        self.known.retain(|key, _| fails(key));
+    pub(super) fn retain(&mut self, is_unavailable: impl Fn(&PortKey) -> bool) {
+        self.cache.retain(|key, _| is_unavailable(key));
     }
 }
 
 fn describe_owner(key: PortKey) -> String {
-    let Some(socket) = socket_with(key) else { return IN_USE.to_owned() };
-    match process_with(socket) {
+    let Some(socket) = find_socket(key) else { return IN_USE.to_owned() };
+    match find_process(socket) {
         Some(name) => format!("{IN_USE} ({name})"),
         None => format!("{IN_USE} (owned by user ID {})", socket.user),
     }
 }
 
-fn socket_with((protocol, port): PortKey) -> Option<Socket> {
+fn find_socket((protocol, port): PortKey) -> Option<Socket> {
     let tables = match protocol {
         Protocol::Tcp => ["/proc/net/tcp", "/proc/net/tcp6"],
         Protocol::Udp => ["/proc/net/udp", "/proc/net/udp6"],
     };
-    tables.iter().find_map(|table| socket_in(&fs::read_to_string(table).ok()?, protocol, port))
+    tables.iter().find_map(|table| find_socket_in(&fs::read_to_string(table).ok()?, protocol, port))
 }
 
-fn socket_in(table: &str, protocol: Protocol, port: u16) -> Option<Socket> {
+fn find_socket_in(table: &str, protocol: Protocol, port: u16) -> Option<Socket> {
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (_, local) = fields.get(1)?.rsplit_once(':')?;
@@ -86,16 +86,18 @@ fn socket_in(table: &str, protocol: Protocol, port: u16) -> Option<Socket> {
 
 /// Returns the name of the process that has the socket open, or `None` if its user's processes are not visible to this
 /// process.
-fn process_with(socket: Socket) -> Option<String> {
-    let wanted = format!("socket:[{}]", socket.inode);
+fn find_process(socket: Socket) -> Option<String> {
+    let socket_link = format!("socket:[{}]", socket.inode);
     let process =
-        fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path()).find(|path| has_open(path, &wanted))?;
+        fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path()).find(|path| has_open(path, &socket_link))?;
     fs::read_to_string(process.join("comm")).ok().map(|name| name.trim().to_owned())
 }
 
-fn has_open(process: &Path, wanted: &str) -> bool {
+fn has_open(process: &Path, socket_link: &str) -> bool {
     let Ok(descriptors) = fs::read_dir(process.join("fd")) else { return false };
-    descriptors.flatten().any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|to| to.as_os_str() == wanted))
+    descriptors
+        .flatten()
+        .any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|to| to.as_os_str() == socket_link))
 }
 
 #[cfg(test)]
@@ -108,8 +110,8 @@ mod tests {
             0: 0100007F:1F90 0100007F:9C40 01 00000000:00000000 00:00000000 00000000     0        0 4712 1 0 20 4 30 10 -1\n   \
             1: 00000000:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000    33        0 4711 1 0 100 0 0 10 0\n   \
             garbage\n";
-        assert_eq!(socket_in(table, Protocol::Tcp, 8080), Some(Socket { inode: 4711, user: 33 }));
-        assert_eq!(socket_in(table, Protocol::Tcp, 8081), None);
+        assert_eq!(find_socket_in(table, Protocol::Tcp, 8080), Some(Socket { inode: 4711, user: 33 }));
+        assert_eq!(find_socket_in(table, Protocol::Tcp, 8081), None);
     }
 
     #[test]
@@ -127,8 +129,8 @@ mod tests {
         for port in 1..=1_000 {
             owners.explain((Protocol::Tcp, port), &io::ErrorKind::AddrInUse.into());
         }
-        assert_eq!(owners.known.len(), MAX_LOOKUPS);
+        assert_eq!(owners.cache.len(), MAX_LOOKUPS);
         owners.retain(|_| false);
-        assert!(owners.known.is_empty());
+        assert!(owners.cache.is_empty());
     }
 }

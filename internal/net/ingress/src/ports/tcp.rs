@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::RelayThreads;
 use super::port::Port;
-use crate::listen::prepare;
+use crate::listen::set_socket_options;
 use crate::proxy_protocol::Addresses;
 use crate::upstream::relay::relay;
 
@@ -40,11 +40,11 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
     drop(listener);
     // Connections that are still open after the timeout are closed when the set is dropped.
     let finished = async { while connections.join_next().await.is_some() {} };
-    let _in_time = timeout(port.shared.limits.port_linger, finished).await;
+    let _result = timeout(port.shared.limits.port_linger, finished).await;
 }
 
 fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThreads, connections: &mut JoinSet<()>) {
-    let Some(counted) = port.usage.clients.enter(client.ip()) else {
+    let Some(guard) = port.usage.clients.acquire(client.ip()) else {
         tracing::debug!(port = port.key.1, %client, "client has too many connections to published ports");
         return;
     };
@@ -52,19 +52,19 @@ fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThre
     // read.
     let Ok(stream) = stream.into_std() else { return };
     let port = port.clone();
-    let forwarded = async move {
+    let relay_task = async move {
         if let Err(error) = forward(&port, stream, client).await {
             tracing::debug!(port = port.key.1, %error, "published port connection closed");
         }
-        drop(counted);
+        drop(guard);
     };
-    connections.spawn_on(forwarded, &threads.next());
+    connections.spawn_on(relay_task, &threads.next());
 }
 
 async fn forward(port: &Port, stream: std::net::TcpStream, client: SocketAddr) -> io::Result<()> {
     let Some(set) = port.shared.table.load().ports.get(&port.key).cloned() else { return Ok(()) };
     let stream = TcpStream::from_std(stream)?;
-    prepare(&stream)?;
+    set_socket_options(&stream)?;
     let addresses = Addresses { client, server: stream.local_addr()? };
     relay(&port.shared, &set, stream, &addresses, None).await
 }

@@ -59,10 +59,12 @@ impl Listener {
 
     /// Forwards one datagram. If it cannot be sent, it is dropped, as UDP allows.
     async fn forward(self: &Arc<Self>, addresses: DatagramAddresses, data: &[u8], return_paths: &mut JoinSet<()>) {
-        let Some(set) = self.port.shared.table.load().ports.get(&self.port.key).cloned() else { return };
+        let Some(upstreams) = self.port.shared.table.load().ports.get(&self.port.key).cloned() else { return };
         // Try twice, because a dead replica is detected only when the next datagram fails.
         for _ in 0..2 {
-            let Some(flow) = self.flow_of(addresses, &set).or_else(|| self.open(addresses, &set, return_paths)) else {
+            let Some(flow) =
+                self.flow_of(addresses, &upstreams).or_else(|| self.open(addresses, &upstreams, return_paths))
+            else {
                 return;
             };
             match flow.socket.send(data).await {
@@ -77,11 +79,11 @@ impl Listener {
     }
 
     /// Returns the client's flow, unless its replica is no longer usable.
-    fn flow_of(&self, addresses: DatagramAddresses, set: &UpstreamSet) -> Option<Arc<Flow>> {
+    fn flow_of(&self, addresses: DatagramAddresses, upstreams: &UpstreamSet) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
         let key = self.key_of(addresses);
         let flow = self.port.usage.flows().touch(&key, now_ms, |flow| flow.responded.load(Relaxed)).cloned()?;
-        if set.contains(&flow.upstream) && !flow.upstream.is_withdrawn() {
+        if upstreams.contains(&flow.upstream) && !flow.upstream.is_withdrawn() {
             flow.used_ms.store(now_ms, Relaxed);
             return Some(flow);
         }
@@ -92,11 +94,11 @@ impl Listener {
     fn open(
         self: &Arc<Self>,
         addresses: DatagramAddresses,
-        set: &UpstreamSet,
+        upstreams: &UpstreamSet,
         return_paths: &mut JoinSet<()>,
     ) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
-        let in_flight = set.choose(rand::random(), now_ms, &[])?;
+        let in_flight = upstreams.choose(rand::random(), now_ms, &[])?;
         let upstream = Arc::clone(in_flight.upstream());
         let flow = Arc::new(Flow {
             socket: connected(upstream.key.address).ok()?,
@@ -119,7 +121,7 @@ impl Listener {
     }
 
     fn end(&self, addresses: DatagramAddresses, flow: &Arc<Flow>) {
-        self.port.usage.flows().remove(&self.key_of(addresses), |known| Arc::ptr_eq(known, flow));
+        self.port.usage.flows().remove(&self.key_of(addresses), |stored| Arc::ptr_eq(stored, flow));
         flow.ended.notify_one();
     }
 }
@@ -153,11 +155,13 @@ impl ReturnPath {
             let idle_timeout =
                 if self.flow.responded.load(Relaxed) { limits.udp_idle_timeout } else { limits.udp_unreplied_timeout };
             let idle = Duration::from_millis(self.listener.now_ms().saturating_sub(self.flow.used_ms.load(Relaxed)));
-            let Some(left) = idle_timeout.checked_sub(idle).filter(|left| !left.is_zero()) else { return };
+            let Some(remaining) = idle_timeout.checked_sub(idle).filter(|remaining| !remaining.is_zero()) else {
+                return;
+            };
             tokio::select! {
                 () = &mut withdrawn => return,
                 () = self.flow.ended.notified() => return,
-                () = tokio::time::sleep(left) => {}
+                () = tokio::time::sleep(remaining) => {}
                 _ready = self.flow.socket.readable() => {
                     if let Err(error) = self.relay_response().await {
                         tracing::debug!(client = %self.key.1, %error, "replica of a UDP flow is unreachable");
@@ -194,6 +198,6 @@ impl ReturnPath {
 
 impl Drop for ReturnPath {
     fn drop(&mut self) {
-        self.listener.port.usage.flows().remove(&self.key, |known| Arc::ptr_eq(known, &self.flow));
+        self.listener.port.usage.flows().remove(&self.key, |stored| Arc::ptr_eq(stored, &self.flow));
     }
 }

@@ -1,14 +1,14 @@
 //! Records the published ports that this node cannot open in the node status. Pure.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, write_unavailable_ports};
+use jaco_types::{Actor, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, format_unavailable_ports};
 
 /// Returns a transaction that records these ports in the node status and preserves its other details. Returns `None` if
 /// the status is already up to date, or if the node has no status yet. Other nodes may still serve the ports.
-pub fn unavailable_ports_report(view: &View, node: NodeId, conditions: &UnavailablePorts) -> Option<Transaction> {
+pub fn unavailable_ports_report(view: &View, node: NodeId, ports: &UnavailablePorts) -> Option<Transaction> {
     let key = node.to_string();
     let before = view.get::<NodeStatus>(&key)?;
-    let text = write_unavailable_ports(conditions);
+    let text = format_unavailable_ports(ports);
     if before.details.get(PORTS_DETAIL) == text.as_ref() {
         return None;
     }

@@ -15,7 +15,7 @@ use crate::worker::Worker;
 /// The head of a replica's response, and the connection on which the body follows.
 pub(super) struct UpstreamResponse {
     pub(super) response: Response<Incoming>,
-    pub(super) borrowed: BorrowedConnection,
+    pub(super) borrowed_connection: BorrowedConnection,
 }
 
 /// Why an attempt failed.
@@ -30,7 +30,7 @@ pub(super) enum Failure {
     InvalidResponse,
 }
 
-type Sent = Result<UpstreamResponse, (Failure, InFlightGuard)>;
+type AttemptResult = Result<UpstreamResponse, (Failure, InFlightGuard)>;
 
 pub(super) async fn http1(
     worker: &Arc<Worker>,
@@ -39,7 +39,7 @@ pub(super) async fn http1(
     addresses: &Addresses,
     server_name: Option<&str>,
     fresh_only: bool,
-) -> Sent {
+) -> AttemptResult {
     let limits = &worker.shared.limits;
     let idle = if fresh_only {
         None
@@ -61,7 +61,7 @@ pub(super) async fn http1(
     match response {
         Ok(response) => Ok(UpstreamResponse {
             response,
-            borrowed: BorrowedConnection {
+            borrowed_connection: BorrowedConnection {
                 worker: Arc::clone(worker),
                 target,
                 connection: Some(connection),
@@ -82,11 +82,11 @@ pub(super) async fn http2(
     request: Request<RequestBody>,
     addresses: &Addresses,
     fresh_only: bool,
-) -> Sent {
+) -> AttemptResult {
     let permit =
         target.upstream().key.remote.and_then(|_| Arc::clone(&worker.shared.remote_responses).try_acquire_owned().ok());
     let window = if permit.is_some() { Window::Wide } else { Window::Narrow };
-    let shared = if fresh_only { None } else { target.upstream().shared_http2(worker.index, window) };
+    let shared = if fresh_only { None } else { target.upstream().find_http2(worker.index, window) };
     let reused = shared.is_some();
     let mut connection = match shared {
         Some(connection) => connection,
@@ -101,7 +101,7 @@ pub(super) async fn http2(
             let _stream = Some(Box::new((connection, permit)));
             Ok(UpstreamResponse {
                 response,
-                borrowed: BorrowedConnection {
+                borrowed_connection: BorrowedConnection {
                     worker: Arc::clone(worker),
                     target,
                     connection: None,

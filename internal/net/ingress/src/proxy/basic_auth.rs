@@ -28,14 +28,17 @@ pub(super) async fn check(
     let hash = users.get(&user).or_else(|| users.values().next()).ok_or(Rejection::Unauthorized)?.clone();
     let digest: [u8; 32] = Sha256::new().chain_update(hash.reveal()).chain_update(&password).finalize().into();
     let verified = || route.state.verified_passwords.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_known = || users.contains_key(&user) && verified().get(&user) == Some(&digest);
+    let is_cached = || users.contains_key(&user) && verified().get(&user) == Some(&digest);
     let limit = shared.limits.password_checks;
     let now = || shared.clock.now_micros();
     // Check the rate limit before the cache of verified passwords. Otherwise a rate-limited client could keep guessing
     // against the cache, bypassing bcrypt.
-    shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
-    if !is_known() {
-        shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
+    shared.rate_limiter.check(Subject::PasswordChecks, client, limit, now()).map_err(Rejection::RateLimited)?;
+    if !is_cached() {
+        shared
+            .rate_limiter
+            .try_acquire(Subject::PasswordChecks, client, limit, now())
+            .map_err(Rejection::RateLimited)?;
         let permit = acquire_permit(shared, &route.state).await?;
         let verify = move || {
             // Hold the permit until the work is done, even if the client disconnects.
@@ -43,7 +46,7 @@ pub(super) async fn check(
             bcrypt::verify(password, hash.reveal()).unwrap_or(false)
         };
         // Another request with the same password may have been verified in the meantime.
-        let is_correct = is_known() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
+        let is_correct = is_cached() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
         // An unknown user's password was compared with another user's hash.
         let user_exists = users.contains_key(&user);
         if !is_correct || !user_exists {
@@ -61,11 +64,11 @@ pub(super) async fn check(
 /// cannot starve the others.
 async fn acquire_permit(shared: &Shared, route: &RouteState) -> Result<OwnedSemaphorePermit, Rejection> {
     let queued = async {
-        let _first_of_route = route.password_queue.lock().await;
-        Arc::clone(&shared.password_check).acquire_owned().await
+        let _route_lock = route.password_queue.lock().await;
+        Arc::clone(&shared.bcrypt_permit).acquire_owned().await
     };
-    let waited = tokio::time::timeout(shared.limits.auth_timeout, queued).await;
-    waited.ok().and_then(Result::ok).ok_or(Rejection::AuthUnavailable)
+    let result = tokio::time::timeout(shared.limits.auth_timeout, queued).await;
+    result.ok().and_then(Result::ok).ok_or(Rejection::AuthUnavailable)
 }
 
 /// Deliberately does not implement `Debug`, so that it cannot end up in a log.

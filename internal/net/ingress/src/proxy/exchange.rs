@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 
 use crate::client::ClientConnection;
-use crate::client::activity::{TimerDecision, mark};
+use crate::client::activity::{TimerDecision, set_since};
 
 /// The state of one request and its response, shared by their bodies, the chunk being sent, and the stream timer. Times
 /// are in microseconds of the ingress clock, and 0 means that nothing is pending.
@@ -21,15 +21,15 @@ pub(crate) struct Exchange {
     pub(crate) client: Arc<ClientConnection>,
     reserved: AtomicUsize,
     /// Since when a response chunk has been waiting for the client to read it.
-    chunk_since: AtomicU64,
-    /// Bytes that had been sent on the entire connection at `chunk_since`.
+    chunk_pending_since: AtomicU64,
+    /// Bytes that had been sent on the entire connection at `chunk_pending_since`.
     sent_before_chunk: AtomicU64,
     /// Since when the ingress has been waiting for more of the request body. HTTP/2 only: an HTTP/1 connection handles
     /// one request at a time, so its `Activity` tracks this.
-    body_awaited_since: AtomicU64,
+    awaiting_client_body_since: AtomicU64,
     /// Since when the ingress has been waiting for the replica to accept a chunk of the request body. HTTP/2 only, as
     /// above.
-    body_offered_since: AtomicU64,
+    awaiting_replica_read_since: AtomicU64,
     /// Whether the response has started. From then on, the request body may pause, as it does in bidirectional
     /// streaming calls.
     response_started: AtomicBool,
@@ -44,10 +44,10 @@ impl Exchange {
         Arc::new(Exchange {
             client: Arc::clone(client),
             reserved: AtomicUsize::new(0),
-            chunk_since: AtomicU64::new(0),
+            chunk_pending_since: AtomicU64::new(0),
             sent_before_chunk: AtomicU64::new(0),
-            body_awaited_since: AtomicU64::new(0),
-            body_offered_since: AtomicU64::new(0),
+            awaiting_client_body_since: AtomicU64::new(0),
+            awaiting_replica_read_since: AtomicU64::new(0),
             response_started: AtomicBool::new(false),
             is_streaming_call: AtomicBool::new(false),
             waiting_task: Mutex::new(None),
@@ -75,22 +75,22 @@ impl Exchange {
     }
 
     /// Records whether the ingress is waiting for the client to send more of the request body.
-    pub(crate) fn body_awaited(&self, awaited: bool) {
+    pub(crate) fn set_awaiting_client_body(&self, is_waiting: bool) {
         let activity = &self.client.activity;
         if activity.is_multiplexed() {
-            mark(&self.body_awaited_since, awaited, self.client.worker.shared.clock);
+            set_since(&self.awaiting_client_body_since, is_waiting, self.client.worker.shared.clock);
         } else {
-            activity.body_awaited(awaited);
+            activity.set_awaiting_client_body(is_waiting);
         }
     }
 
     /// Records whether the ingress is waiting for the replica to accept a chunk of the request body.
-    pub(crate) fn body_offered(&self, offered: bool) {
+    pub(crate) fn set_awaiting_replica_read(&self, is_waiting: bool) {
         let activity = &self.client.activity;
         if activity.is_multiplexed() {
-            mark(&self.body_offered_since, offered, self.client.worker.shared.clock);
+            set_since(&self.awaiting_replica_read_since, is_waiting, self.client.worker.shared.clock);
         } else {
-            activity.body_offered(offered);
+            activity.set_awaiting_replica_read(is_waiting);
         }
     }
 
@@ -114,11 +114,11 @@ impl Exchange {
 
     /// Ready when the next chunk may be fetched.
     pub(crate) fn poll_chunk_sent(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.chunk_since.load(Relaxed) != 0 {
+        if self.chunk_pending_since.load(Relaxed) != 0 {
             // Check again under the lock: if the chunk is being sent right now, the waker must be registered in time to
             // be woken.
             let mut waiting_task = self.waiting_task();
-            if self.chunk_since.load(Relaxed) != 0 {
+            if self.chunk_pending_since.load(Relaxed) != 0 {
                 *waiting_task = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -127,23 +127,23 @@ impl Exchange {
     }
 
     /// Wraps a response chunk. The next chunk is fetched only after this one is dropped.
-    pub(crate) fn hand_over(self: &Arc<Self>, data: Bytes) -> Chunk {
+    pub(crate) fn track_chunk(self: &Arc<Self>, data: Bytes) -> Chunk {
         self.sent_before_chunk.store(self.client.activity.bytes_sent(), Relaxed);
-        self.chunk_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
+        self.chunk_pending_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
         let length = data.len();
         if let Some(stats) = self.client.worker.stats() {
-            stats.handed_over.fetch_add(length as u64, Relaxed);
+            stats.queued_bytes.fetch_add(length as u64, Relaxed);
         }
-        Chunk { data, handed_over: Some((Arc::clone(self), length)) }
+        Chunk { data, tracking: Some((Arc::clone(self), length)) }
     }
 
     fn record_chunk_sent(&self, length: usize) {
         if let Some(stats) = self.client.worker.stats() {
-            stats.drained.fetch_add(length as u64, Relaxed);
+            stats.drained_bytes.fetch_add(length as u64, Relaxed);
         }
         self.client.activity.record_response_progress();
         let mut waiting_task = self.waiting_task();
-        self.chunk_since.store(0, Relaxed);
+        self.chunk_pending_since.store(0, Relaxed);
         let task = waiting_task.take();
         drop(waiting_task);
         if let Some(task) = task {
@@ -162,16 +162,16 @@ impl Exchange {
         let upload = if self.response_started.load(Relaxed) {
             Duration::ZERO
         } else {
-            waited(&self.body_awaited_since).max(waited(&self.body_offered_since))
+            waited(&self.awaiting_client_body_since).max(waited(&self.awaiting_replica_read_since))
         };
-        let download = waited(&self.chunk_since);
+        let download = waited(&self.chunk_pending_since);
         let sent = self.client.activity.bytes_sent().saturating_sub(self.sent_before_chunk.load(Relaxed));
         if upload >= timeout || (download >= timeout && !shared.limits.is_slow_network(download, sent)) {
             return TimerDecision::Close;
         }
         // A chunk that is delayed by a slow network is checked again after another full `timeout`.
         let longest = if download < timeout { upload.max(download) } else { upload };
-        TimerDecision::Until(now + timeout - longest)
+        TimerDecision::RecheckAt(now + timeout - longest)
     }
 }
 
@@ -185,12 +185,12 @@ impl Drop for Exchange {
 pub(crate) struct Chunk {
     data: Bytes,
     /// The chunk's exchange and length, or `None` for the short bodies that the ingress generates itself.
-    handed_over: Option<(Arc<Exchange>, usize)>,
+    tracking: Option<(Arc<Exchange>, usize)>,
 }
 
 impl From<Bytes> for Chunk {
     fn from(text: Bytes) -> Self {
-        Chunk { data: text, handed_over: None }
+        Chunk { data: text, tracking: None }
     }
 }
 
@@ -210,7 +210,7 @@ impl Buf for Chunk {
 
 impl Drop for Chunk {
     fn drop(&mut self) {
-        if let Some((exchange, length)) = self.handed_over.take() {
+        if let Some((exchange, length)) = self.tracking.take() {
             exchange.record_chunk_sent(length);
         }
     }

@@ -12,7 +12,7 @@ use crate::failed_requests::{FailedRequest, truncate};
 pub(super) struct Failure<'a> {
     pub(super) method: &'a Method,
     /// The start time, in microseconds of the ingress clock.
-    pub(super) began: u64,
+    pub(super) started_at: u64,
     pub(super) status: StatusCode,
     /// Whether the ingress generated the response itself.
     pub(super) is_rejected: bool,
@@ -21,12 +21,12 @@ pub(super) struct Failure<'a> {
 pub(super) fn report(routed: &Routed<'_>, failure: Failure<'_>) {
     let shared = &routed.client.worker.shared;
     let route = routed.route;
-    let Some(listener) = &shared.failed_requests else { return };
-    route.state.failures.offer(shared.clock.now_ms(), |omitted| {
+    let Some(sender) = &shared.failed_requests else { return };
+    route.state.failures.try_report(shared.clock.now_ms(), |omitted| {
         let container = last_container(routed);
         let failed = FailedRequest {
             time: SystemTime::now(),
-            duration: Duration::from_micros(shared.clock.now_micros().saturating_sub(failure.began)),
+            duration: Duration::from_micros(shared.clock.now_micros().saturating_sub(failure.started_at)),
             route: route.state.name.clone(),
             deployment: route.deployment.clone(),
             service: route.service.clone(),
@@ -37,7 +37,7 @@ pub(super) fn report(routed: &Routed<'_>, failure: Failure<'_>) {
             container,
             omitted,
         };
-        listener.try_send(failed).is_ok()
+        sender.try_send(failed).is_ok()
     });
 }
 

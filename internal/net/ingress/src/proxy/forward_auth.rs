@@ -43,7 +43,7 @@ pub(super) async fn authorize(
     let mut body = auth_response.response.into_body();
     let _first_frame = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await;
     if body.is_end_stream() {
-        auth_response.borrowed.release();
+        auth_response.borrowed_connection.release();
     }
     Ok(None)
 }
@@ -57,7 +57,7 @@ fn auth_request(routed: &Routed<'_>, request: &Request<RequestBody>) -> Result<R
     }
     // Some applications treat `%2F` as a slash, and the auth service must authorize the path that they would serve.
     let target = &routed.destination.target;
-    let uri = target.slashes_decoded.as_ref().unwrap_or(&target.normal);
+    let uri = target.slashes_decoded.as_ref().unwrap_or(&target.normalized);
     for (name, value) in [("x-forwarded-method", request.method().as_str()), ("x-forwarded-uri", uri.as_str())] {
         headers.insert(name, value.parse().map_err(|_| Rejection::BadPath)?);
     }

@@ -37,9 +37,9 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
             _ => {}
         }
     }
-    let mut switches = false;
+    let mut requests_upgrade = false;
     if seen.connection {
-        switches = remove_connection_headers(headers);
+        requests_upgrade = remove_connection_headers(headers);
     }
     let upgrade = if seen.upgrade { headers.remove(UPGRADE) } else { None };
     if seen.te {
@@ -53,14 +53,14 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
         headers.remove(name);
     }
     // After an upgrade to h2c, subsequent requests would bypass routing.
-    upgrade.filter(|protocol| switches && upgradable && !has_token(protocol, "h2c"))
+    upgrade.filter(|protocol| requests_upgrade && upgradable && !has_token(protocol, "h2c"))
 }
 
 /// Returns whether this is one of the remaining hop-by-hop or proxy-only headers, in any spelling.
 fn is_proxy_header(name: &str) -> bool {
-    if name.bytes().any(|byte| folded(byte) != byte) {
-        let plain: String = name.bytes().map(|byte| char::from(folded(byte))).collect();
-        return matches!(plain.as_str(), "content-length" | "transfer-encoding") || is_proxy_header(&plain);
+    if name.bytes().any(|byte| normalize_byte(byte) != byte) {
+        let normalized: String = name.bytes().map(|byte| char::from(normalize_byte(byte))).collect();
+        return matches!(normalized.as_str(), "content-length" | "transfer-encoding") || is_proxy_header(&normalized);
     }
     matches!(
         name,
@@ -77,17 +77,18 @@ fn is_proxy_header(name: &str) -> bool {
 
 /// Maps punctuation to `-`. CGI, WSGI, Rack and PHP convert header names to variables, in which `X_Forwarded_For` and
 /// `X-Forwarded-For` are identical. Some of them treat all punctuation this way.
-fn folded(byte: u8) -> u8 {
+fn normalize_byte(byte: u8) -> u8 {
     if byte.is_ascii_alphanumeric() { byte } else { b'-' }
 }
 
 /// Removes the headers that an application would mistake for one of the `controlled` headers, even though their names
 /// differ.
 pub(crate) fn remove_other_spellings(headers: &mut HeaderMap, controlled: &[HeaderName]) {
-    let is_alike =
-        |one: &HeaderName, other: &HeaderName| one.as_str().bytes().map(folded).eq(other.as_str().bytes().map(folded));
+    let is_equivalent = |one: &HeaderName, other: &HeaderName| {
+        one.as_str().bytes().map(normalize_byte).eq(other.as_str().bytes().map(normalize_byte))
+    };
     let is_other_spelling =
-        |name: &&HeaderName| !controlled.contains(name) && controlled.iter().any(|own| is_alike(own, name));
+        |name: &&HeaderName| !controlled.contains(name) && controlled.iter().any(|own| is_equivalent(own, name));
     let found: Vec<HeaderName> = headers.keys().filter(is_other_spelling).cloned().collect();
     for name in found {
         headers.remove(name);
@@ -101,7 +102,7 @@ pub(crate) fn size_of(headers: &HeaderMap) -> usize {
 
 /// Returns whether the body is framed only by its length or by chunked encoding. A body that a transfer coding also
 /// compresses would reach the upstream compressed, but without the header that names the coding.
-pub(crate) fn is_plainly_framed(headers: &HeaderMap) -> bool {
+pub(crate) fn has_supported_framing(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     match (codings.next(), codings.next()) {
         (None, _) => true,
@@ -113,7 +114,7 @@ pub(crate) fn is_plainly_framed(headers: &HeaderMap) -> bool {
 /// Removes `Connection` and the headers that it lists. Returns whether it lists `upgrade`.
 fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
     let mut upgrade = false;
-    let mut named = Vec::new();
+    let mut listed = Vec::new();
     for value in headers.get_all(CONNECTION) {
         for token in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             // Nearly every message has one of these two, and neither needs work here: `Keep-Alive` is removed anyway.
@@ -124,12 +125,12 @@ fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
                 Ok(UPGRADE) => upgrade = true,
                 // These are end-to-end headers. Removing them would change the message's meaning or destination.
                 Ok(HOST | CONTENT_LENGTH | TRANSFER_ENCODING | TE | COOKIE) | Err(_) => {}
-                Ok(name) => named.push(name),
+                Ok(name) => listed.push(name),
             }
         }
     }
     headers.remove(CONNECTION);
-    for name in named {
+    for name in listed {
         headers.remove(name);
     }
     upgrade

@@ -47,11 +47,11 @@ pub(super) struct Outbound<'a> {
     path: PathAndQuery,
     upload: Option<Arc<Upload>>,
     /// A copy of the request head, for a retry after it was written. `None` if the request must not be sent twice.
-    retryable: Option<(Method, HeaderMap)>,
+    retry_head: Option<(Method, HeaderMap)>,
     /// Set from the first attempt on an h2c replica onward.
     rewind: Option<Rewind>,
     /// Replicas that failed.
-    tried: Vec<SocketAddr>,
+    failed_upstreams: Vec<SocketAddr>,
     retries: u32,
     /// Whether to use only new connections. An idle connection turned out to be closed, and others may be closed too.
     fresh_only: bool,
@@ -72,9 +72,9 @@ impl<'a> Outbound<'a> {
             recipient,
             path,
             upload,
-            retryable: None,
+            retry_head: None,
             rewind: None,
-            tried: Vec::new(),
+            failed_upstreams: Vec::new(),
             retries: 0,
             fresh_only: false,
             waiting: None,
@@ -88,7 +88,7 @@ impl<'a> Outbound<'a> {
         let mut addresses = client.remote.addresses;
         addresses.client.set_ip(origin.address);
         if self.upload.is_none() && request.method().is_idempotent() {
-            self.retryable = Some((request.method().clone(), request.headers().clone()));
+            self.retry_head = Some((request.method().clone(), request.headers().clone()));
         }
         loop {
             let target = match self.choose() {
@@ -102,11 +102,11 @@ impl<'a> Outbound<'a> {
             let tries_upgrade =
                 target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);
             let protocol = if tries_upgrade { UpstreamProtocol::Http1 } else { target.upstream().key.protocol };
-            if protocol == UpstreamProtocol::H2c && self.retryable.is_none() && self.rewind.is_none() {
+            if protocol == UpstreamProtocol::H2c && self.retry_head.is_none() && self.rewind.is_none() {
                 self.rewind = Some(Rewind::record(&mut request, self.upload.as_ref()));
             }
             self.adapt(&mut request, protocol)?;
-            let sent = match protocol {
+            let result = match protocol {
                 UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
                     attempt::http1(worker, target, request, &addresses, None, self.fresh_only).await
                 }
@@ -118,13 +118,14 @@ impl<'a> Outbound<'a> {
                     Box::pin(attempt::http2(worker, target, request, &addresses, self.fresh_only)).await
                 }
             };
-            match sent {
-                Ok(UpstreamResponse { response, borrowed }) => {
-                    let borrowed = BorrowedConnection { _upload: self.upload.map(UploadGuard), ..borrowed };
-                    return Ok(UpstreamResponse { response, borrowed });
+            match result {
+                Ok(UpstreamResponse { response, borrowed_connection }) => {
+                    let borrowed_connection =
+                        BorrowedConnection { _upload: self.upload.map(UploadGuard), ..borrowed_connection };
+                    return Ok(UpstreamResponse { response, borrowed_connection });
                 }
                 Err((Failure::NoResponse { reused: false, .. } | Failure::InvalidResponse, _)) if tries_upgrade => {
-                    let (method, mut headers) = self.retryable.clone().ok_or(Rejection::Upstream)?;
+                    let (method, mut headers) = self.retry_head.clone().ok_or(Rejection::Upstream)?;
                     headers.remove(UPGRADE);
                     request = rebuild(method, headers);
                 }
@@ -150,7 +151,7 @@ impl<'a> Outbound<'a> {
             Recipient::Service { preferred } => preferred.and_then(|id| upstreams.take_by_id(id, now_ms)),
             Recipient::AuthService => None,
         };
-        preferred.or_else(|| upstreams.choose(worker.random(), now_ms, &self.tried))
+        preferred.or_else(|| upstreams.choose(worker.random(), now_ms, &self.failed_upstreams))
     }
 
     /// Reloads the replicas from the current table. The request passed only the checks of its own route, so it never
@@ -171,8 +172,11 @@ impl<'a> Outbound<'a> {
     /// Waits for a replica as long as one is starting. The request body remains unread in the meantime.
     async fn wait_for_replica(&mut self) -> Result<InFlightGuard, Rejection> {
         let shared = &self.routed.client.worker.shared;
-        let rejection =
-            if self.tried.is_empty() && self.retries == 0 { Rejection::NoReplica } else { Rejection::Upstream };
+        let rejection = if self.failed_upstreams.is_empty() && self.retries == 0 {
+            Rejection::NoReplica
+        } else {
+            Rejection::Upstream
+        };
         let mut table = shared.changed.subscribe();
         loop {
             self.reload()?;
@@ -190,14 +194,14 @@ impl<'a> Outbound<'a> {
                 };
                 self.waiting = shared
                     .waiting_requests
-                    .enter(self.routed.origin.address)
+                    .acquire(self.routed.origin.address)
                     .map(|slot| (Instant::now() + limit, slot));
             }
             if self.waiting.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
                 return Err(rejection);
             }
             let _unchanged = tokio::time::timeout(REPLICA_POLL_INTERVAL, table.changed()).await;
-            self.tried.clear();
+            self.failed_upstreams.clear();
         }
     }
 
@@ -257,8 +261,8 @@ impl<'a> Outbound<'a> {
             }
         }
         let upstream = target.upstream();
-        let is_too_early = matches!(failure, Failure::ConnectFailed(_)) && self.expects_replica();
-        let (request, rejection, stale) = match failure {
+        let is_starting = matches!(failure, Failure::ConnectFailed(_)) && self.expects_replica();
+        let (request, rejection, was_reused) = match failure {
             Failure::ConnectFailed(request) => (Some(request), Rejection::Upstream, false),
             Failure::NoResponse { request, reused } => (request, Rejection::Upstream, reused),
             Failure::Unprocessed { reused } => {
@@ -266,26 +270,26 @@ impl<'a> Outbound<'a> {
             }
             Failure::InvalidResponse => return Err(Rejection::Upstream),
         };
-        if stale {
+        if was_reused {
             // An upstream that has closed an idle connection may still be healthy.
             self.fresh_only = true;
         } else {
             upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.ejection_period);
-            self.tried.push(upstream.key.address);
+            self.failed_upstreams.push(upstream.key.address);
             tracing::debug!(address = %upstream.key.address, "upstream failed; ejecting it temporarily");
         }
         let stats = worker.stats();
         if let Some(stats) = stats {
             stats.upstream_failures.fetch_add(1, Relaxed);
         }
-        let request = match (request, &self.retryable) {
+        let request = match (request, &self.retry_head) {
             (Some(request), _) => *request,
             (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
             (None, None) => return Err(rejection),
         };
         // A failed connection to a starting replica does not count as a retry. Each replica is tried once, and
         // `wait_for_replica` then enforces the timeout.
-        if is_too_early {
+        if is_starting {
             return Ok(request);
         }
         if self.retries >= worker.shared.limits.retries {

@@ -101,8 +101,8 @@ impl Rejection {
 
     pub(crate) fn response(self) -> Response<ResponseBody> {
         let mut response = text(self.status(), self.text().into());
-        if let Rejection::RateLimited(wait) = self {
-            response.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        if let Rejection::RateLimited(retry_after) = self {
+            response.headers_mut().insert(RETRY_AFTER, (retry_after.as_secs_f64().ceil() as u64).into());
         } else if self == Rejection::Unauthorized {
             response
                 .headers_mut()

@@ -57,7 +57,7 @@ pub(crate) struct Upload {
     /// Whether the body belongs to a bidirectional streaming call, in which the client may be idle indefinitely.
     is_streaming_call: AtomicBool,
     /// Cancels the task that sends the body, if it is sent over HTTP/2.
-    task: Mutex<Option<CancellationToken>>,
+    cancel_token: Mutex<Option<CancellationToken>>,
     exchange: Weak<Exchange>,
     /// The route that counts the body's bytes, and the size limit.
     route: OnceLock<(Arc<RouteState>, Option<u64>)>,
@@ -76,14 +76,14 @@ impl Upload {
         self.is_streaming_call.store(true, Relaxed);
     }
 
-    fn task(&self) -> MutexGuard<'_, Option<CancellationToken>> {
-        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cancel_token(&self) -> MutexGuard<'_, Option<CancellationToken>> {
+        self.cancel_token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the current task sends the body. HTTP/1 has no such task, because the upload ends with its
     /// connection.
     pub(super) fn record_task(&self) {
-        let _is_http1 = CANCEL_TOKEN.try_with(|end| *self.task() = Some(end.clone()));
+        let _is_http1 = CANCEL_TOKEN.try_with(|token| *self.cancel_token() = Some(token.clone()));
     }
 
     /// Reserves more memory, at most until the request ends. Returns false if the client's memory limit does not allow
@@ -113,13 +113,13 @@ pub(crate) struct UploadGuard(pub(crate) Arc<Upload>);
 
 impl Drop for UploadGuard {
     fn drop(&mut self) {
-        if let Some(task) = self.0.task().take() {
-            task.cancel();
+        if let Some(cancel_token) = self.0.cancel_token().take() {
+            cancel_token.cancel();
         }
     }
 }
 
-struct Streamed {
+struct StreamedBody {
     incoming: ClientBody,
     received_bytes: u64,
     /// Whether the body was read to the end. `is_end_stream` does not report this for a chunked body.
@@ -132,7 +132,7 @@ struct Streamed {
 pub(crate) fn stream_body(body: Option<ClientBody>, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
     let Some(incoming) = body else { return (RequestBody::Empty, None) };
     let upload = Arc::new(Upload { exchange: Arc::downgrade(exchange), ..Upload::default() });
-    let streamed = Streamed {
+    let streamed = StreamedBody {
         incoming,
         received_bytes: 0,
         has_ended: false,
@@ -142,7 +142,7 @@ pub(crate) fn stream_body(body: Option<ClientBody>, exchange: &Arc<Exchange>) ->
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
-impl Body for Streamed {
+impl Body for StreamedBody {
     type Data = Bytes;
     type Error = UploadError;
 
@@ -159,16 +159,16 @@ impl Body for Streamed {
     }
 }
 
-impl Streamed {
+impl StreamedBody {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         // This is called only after the upstream connection has accepted the previous chunk.
-        self.exchange.body_offered(false);
+        self.exchange.set_awaiting_replica_read(false);
         let is_streaming_call = self.upload.is_streaming_call.load(Relaxed);
         if is_streaming_call {
             self.exchange.mark_streaming_call();
         }
         let polled = self.incoming.poll_frame(cx);
-        self.exchange.body_awaited(polled.is_pending() && !is_streaming_call);
+        self.exchange.set_awaiting_client_body(polled.is_pending() && !is_streaming_call);
         let Some(frame) = ready!(polled) else {
             self.has_ended = true;
             return Poll::Ready(None);
@@ -190,18 +190,18 @@ impl Streamed {
                 return Poll::Ready(Some(Err(UploadError::TooLarge)));
             }
         }
-        self.exchange.body_offered(true);
+        self.exchange.set_awaiting_replica_read(true);
         Poll::Ready(Some(Ok(frame)))
     }
 }
 
-impl Drop for Streamed {
+impl Drop for StreamedBody {
     fn drop(&mut self) {
         if !self.has_ended && !self.incoming.is_end_stream() {
-            self.exchange.client.activity.left_unread();
+            self.exchange.client.activity.record_unread_body();
         }
         // Stop both stall timers.
-        self.exchange.body_awaited(false);
-        self.exchange.body_offered(false);
+        self.exchange.set_awaiting_client_body(false);
+        self.exchange.set_awaiting_replica_read(false);
     }
 }

@@ -106,7 +106,7 @@ impl ResponseBody {
             Source::Dashboard { chunks, exchange, .. } => {
                 ready!(exchange.poll_chunk_sent(cx));
                 let chunk = ready!(chunks.poll_recv(cx)).ok_or(ResponseError::Dashboard)?;
-                let frame = chunk.map(|data| Frame::data(exchange.hand_over(data)));
+                let frame = chunk.map(|data| Frame::data(exchange.track_chunk(data)));
                 if frame.is_none() {
                     self.source = Source::Text(None);
                 }
@@ -127,7 +127,7 @@ impl ResponseBody {
             self.source = Source::Text(None);
             return Poll::Ready(Ok(Some(Frame::data(encoder.finish()?.into()))));
         }
-        Poll::Ready(Ok(frame.map(|frame| frame.map_data(|data| exchange.hand_over(data)))))
+        Poll::Ready(Ok(frame.map(|frame| frame.map_data(|data| exchange.track_chunk(data)))))
     }
 }
 
@@ -138,7 +138,7 @@ impl Body for ResponseBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Chunk>, ResponseError>>> {
         let frame = ready!(self.poll_source(cx))?;
         if let (Some(recorder), Some(chunk)) = (&mut self.recorder, frame.as_ref().and_then(Frame::data_ref)) {
-            recorder.sent += chunk.remaining() as u64;
+            recorder.sent_bytes += chunk.remaining() as u64;
         }
         Poll::Ready(frame.map(Ok))
     }

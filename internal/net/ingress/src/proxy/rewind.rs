@@ -27,7 +27,7 @@ pub(super) struct Rewind {
 
 /// A request body that all attempts share.
 struct ReplayBody {
-    rest: RequestBody,
+    remaining_body: RequestBody,
     /// What the current attempt has read, or `None` once that is no longer recorded.
     recording: Option<Recording>,
     /// What an earlier attempt has read, but the current attempt has not.
@@ -68,7 +68,7 @@ impl Drop for Recording {
 struct AttemptBody {
     replay: Arc<Mutex<ReplayBody>>,
     upload: Arc<Upload>,
-    number: u32,
+    attempt: u32,
 }
 
 fn lock(replay: &Mutex<ReplayBody>) -> MutexGuard<'_, ReplayBody> {
@@ -79,9 +79,9 @@ impl Rewind {
     /// Replaces the request body with one that is recorded while it is sent.
     pub(super) fn record(request: &mut Request<RequestBody>, upload: Option<&Arc<Upload>>) -> Self {
         let body = upload.map(|upload| {
-            let rest = std::mem::replace(request.body_mut(), RequestBody::Empty);
+            let remaining_body = std::mem::replace(request.body_mut(), RequestBody::Empty);
             let recording = Some(Recording { bytes: Vec::new(), reserved_bytes: 0, upload: Arc::clone(upload) });
-            let replay = ReplayBody { rest, recording, pending: Bytes::new(), current_attempt: 0 };
+            let replay = ReplayBody { remaining_body, recording, pending: Bytes::new(), current_attempt: 0 };
             let replay = Arc::new(Mutex::new(replay));
             *request.body_mut() = AttemptBody::body(&replay, upload, 0);
             (replay, Arc::clone(upload))
@@ -115,8 +115,8 @@ impl Drop for Rewind {
 }
 
 impl AttemptBody {
-    fn body(replay: &Arc<Mutex<ReplayBody>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
-        RequestBody::Streamed(Box::pin(AttemptBody { replay: Arc::clone(replay), upload: Arc::clone(upload), number }))
+    fn body(replay: &Arc<Mutex<ReplayBody>>, upload: &Arc<Upload>, attempt: u32) -> RequestBody {
+        RequestBody::Streamed(Box::pin(AttemptBody { replay: Arc::clone(replay), upload: Arc::clone(upload), attempt }))
     }
 }
 
@@ -125,8 +125,10 @@ impl AttemptBody {
 impl Drop for AttemptBody {
     fn drop(&mut self) {
         let mut replay = lock(&self.replay);
-        if replay.current_attempt == self.number && (replay.recording.is_none() || replay.rest.is_end_stream()) {
-            replay.rest = RequestBody::Empty;
+        if replay.current_attempt == self.attempt
+            && (replay.recording.is_none() || replay.remaining_body.is_end_stream())
+        {
+            replay.remaining_body = RequestBody::Empty;
         }
     }
 }
@@ -137,12 +139,12 @@ impl Body for AttemptBody {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         let mut replay = lock(&self.replay);
-        if replay.current_attempt != self.number {
+        if replay.current_attempt != self.attempt {
             return Poll::Ready(Some(Err(UploadError::Superseded)));
         }
         self.upload.record_task();
         let frame = if replay.pending.is_empty() {
-            ready!(Pin::new(&mut replay.rest).poll_frame(cx))
+            ready!(Pin::new(&mut replay.remaining_body).poll_frame(cx))
         } else {
             Some(Ok(Frame::data(std::mem::take(&mut replay.pending))))
         };
@@ -158,13 +160,15 @@ impl Body for AttemptBody {
 
     fn is_end_stream(&self) -> bool {
         let replay = lock(&self.replay);
-        replay.current_attempt == self.number && replay.pending.is_empty() && replay.rest.is_end_stream()
+        replay.current_attempt == self.attempt && replay.pending.is_empty() && replay.remaining_body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         let replay = lock(&self.replay);
-        let rest = replay.rest.size_hint().exact();
-        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + replay.pending.len() as u64))
+        let remaining_body = replay.remaining_body.size_hint().exact();
+        remaining_body.map_or_else(SizeHint::default, |remaining_body| {
+            SizeHint::with_exact(remaining_body + replay.pending.len() as u64)
+        })
     }
 }
 

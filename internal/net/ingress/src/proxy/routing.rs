@@ -55,7 +55,7 @@ impl Destination {
     /// Returns the ACME challenge token. Tokens are base64url. Any other character could escape the directory in an
     /// application that parses paths differently.
     fn challenge_token(&self) -> Option<&str> {
-        let token = self.target.normal.path().strip_prefix(CHALLENGE_PATH)?;
+        let token = self.target.normalized.path().strip_prefix(CHALLENGE_PATH)?;
         let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if is_base64url { Some(token) } else { None }
     }
@@ -79,7 +79,7 @@ impl Destination {
             }
             (Scheme::Http, _) => {
                 let fallback = table.http_fallback.clone().ok_or(Rejection::NoRoute)?;
-                let path = self.forwarded_target(table, &fallback, &self.target.normal).clone();
+                let path = self.forwarded_target(table, &fallback, &self.target.normalized).clone();
                 Ok((fallback, path))
             }
             (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
@@ -99,22 +99,22 @@ impl Destination {
         route: &LiveRoute,
         matched: &'a PathAndQuery,
     ) -> &'a PathAndQuery {
-        let Some(sent) = &self.target.sent else { return matched };
+        let Some(original) = &self.target.original else { return matched };
         let was_validated = route.options.forward_auth.is_some() || self.challenge_token().is_some();
         if was_validated {
             return matched;
         }
-        let has_matched_with_slashes_decoded = *matched != self.target.normal;
+        let has_matched_with_slashes_decoded = *matched != self.target.normalized;
         if has_matched_with_slashes_decoded {
             return matched;
         }
-        if table.router.can_forward_as_sent(self.host(), &self.target) { sent } else { matched }
+        if table.router.can_forward_as_sent(self.host(), &self.target) { original } else { matched }
     }
 
     /// Returns whether a client that used this scheme is redirected to HTTPS.
-    pub(super) fn needs_https(&self, route: &LiveRoute, used: Scheme) -> bool {
+    pub(super) fn needs_https(&self, route: &LiveRoute, client_scheme: Scheme) -> bool {
         route.tls == RouteTls::Passthrough
-            || (route.https_only && used == Scheme::Http && self.challenge_token().is_none())
+            || (route.https_only && client_scheme == Scheme::Http && self.challenge_token().is_none())
     }
 
     /// Returns the same URL with HTTPS. NAT may map port 443 to another port, so the URL includes `https_port` only if

@@ -30,16 +30,19 @@ pub(crate) fn spawn(exchange: Arc<Exchange>, request: Request<Option<Http2Body>>
         Box::pin(super::serve(Arc::clone(&exchange), request.map(|body| body.map(ClientBody::Http2))));
     worker.clients.spawn(async move {
         let served = async {
-            let response = unless_reset(&mut reply, response_future).await?;
+            let response = abort_on_reset(&mut reply, response_future).await?;
             send(&exchange, &mut reply, response).await
         };
-        if let Err(reason) = unless_stalled(&exchange, served).await {
+        if let Err(reason) = with_stall_timeout(&exchange, served).await {
             reply.send_reset(reason);
         }
     });
 }
 
-async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason> {
+async fn with_stall_timeout(
+    exchange: &Exchange,
+    stream: impl Future<Output = Result<(), Reason>>,
+) -> Result<(), Reason> {
     let timeout = exchange.client.worker.shared.limits.stall_timeout;
     let mut stream = pin!(stream);
     let mut timer = pin!(tokio::time::sleep(timeout));
@@ -50,7 +53,7 @@ async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result
         loop {
             ready!(timer.as_mut().poll(cx));
             match exchange.decision(Instant::now()) {
-                TimerDecision::Until(next) => timer.as_mut().reset(next.into()),
+                TimerDecision::RecheckAt(next) => timer.as_mut().reset(next.into()),
                 TimerDecision::Close => return Poll::Ready(Err(Reason::CANCEL)),
             }
         }
@@ -59,7 +62,7 @@ async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result
 }
 
 /// Aborts the request if the client resets the stream.
-async fn unless_reset<F: Future + Unpin>(
+async fn abort_on_reset<F: Future + Unpin>(
     reply: &mut SendResponse<Chunk>,
     mut response_future: F,
 ) -> Result<F::Output, Reason> {

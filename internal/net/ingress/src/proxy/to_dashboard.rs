@@ -35,10 +35,10 @@ pub(super) async fn response(
     if origin.scheme != Scheme::Https {
         return reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port));
     }
-    if !headers::is_plainly_framed(request.headers()) {
+    if !headers::has_supported_framing(request.headers()) {
         return Err(Rejection::TransferCoding);
     }
-    let slot = shared.dashboard_requests.enter(origin.address).ok_or(Rejection::DashboardBusy)?;
+    let slot = shared.dashboard_requests.acquire(origin.address).ok_or(Rejection::DashboardBusy)?;
     if !exchange.reserve(headers::size_of(request.headers()), request.body().size_hint().upper()) {
         return Err(Rejection::ClientMemory);
     }

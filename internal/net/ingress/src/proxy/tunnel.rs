@@ -18,11 +18,11 @@ use crate::upstream::InFlightGuard;
 /// closes, the tunnel counts as in flight for its upstream and as a connection of its client.
 pub(crate) fn switch(
     client: &Arc<ClientConnection>,
-    client_side: OnUpgrade,
+    client_upgrade: OnUpgrade,
     mut response: Response<Incoming>,
     target: InFlightGuard,
 ) -> Response<ResponseBody> {
-    let upstream_side = hyper::upgrade::on(&mut response);
+    let upstream_upgrade = hyper::upgrade::on(&mut response);
     let protocol = response.headers_mut().remove(UPGRADE);
     headers::clean_response(response.headers_mut());
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -31,14 +31,14 @@ pub(crate) fn switch(
     }
     let connection = Arc::clone(client);
     client.worker.clients.spawn(async move {
-        let joined = async {
-            let (client_side, upstream_side) = tokio::try_join!(client_side, upstream_side)?;
-            let mut client_side = TokioIo::new(client_side);
-            let mut upstream_side = TokioIo::new(upstream_side);
-            copy_bidirectional(&mut client_side, &mut upstream_side).await?;
+        let relay = async {
+            let (client_upgrade, upstream_upgrade) = tokio::try_join!(client_upgrade, upstream_upgrade)?;
+            let mut client_upgrade = TokioIo::new(client_upgrade);
+            let mut upstream_upgrade = TokioIo::new(upstream_upgrade);
+            copy_bidirectional(&mut client_upgrade, &mut upstream_upgrade).await?;
             Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
         };
-        if let Some(Err(error)) = target.upstream().new_lost_token().run_until_cancelled(joined).await {
+        if let Some(Err(error)) = target.upstream().new_lost_token().run_until_cancelled(relay).await {
             tracing::debug!(error, "tunnel closed");
         }
         drop(target);

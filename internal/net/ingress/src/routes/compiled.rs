@@ -63,33 +63,33 @@ pub(crate) struct Registry {
     /// Every upstream that some table or request still uses.
     upstreams: HashMap<UpstreamKey, Weak<Upstream>>,
     /// Containers that the active table lists.
-    listed: HashSet<String>,
+    listed_containers: HashSet<String>,
     /// Containers that the active table lists, but that were withdrawn.
     withdrawn: HashSet<String>,
     /// The active routes, by name.
     pub(crate) routes: BTreeMap<String, Arc<RouteState>>,
     /// The upstreams of these routes.
-    sets: BTreeMap<String, Arc<UpstreamSet>>,
+    upstream_sets: BTreeMap<String, Arc<UpstreamSet>>,
     /// The active certificates, by chain.
     acceptors: HashMap<String, WebAcceptor>,
     /// [`UpstreamSet::starting_until_ms`] for the active services.
-    starting: HashMap<(DeploymentName, ServiceName), u64>,
+    starting_until: HashMap<(DeploymentName, ServiceName), u64>,
 }
 
 impl Registry {
     /// Compiles a table. A withdrawal ends once the table no longer lists its container.
     pub(crate) fn compile(&mut self, table: &Table, setup: &Setup<'_>) -> LiveTable {
-        let sets = self.compile_backends(table, setup);
+        let upstream_sets = self.compile_backends(table, setup);
         self.load_certificates(table, setup.tickets);
-        self.sets.clear();
-        let before = std::mem::take(&mut self.routes);
+        self.upstream_sets.clear();
+        let previous = std::mem::take(&mut self.routes);
         let mut compile_route = |rule: &RouteRule| {
             let name = format!("{}{}", rule.domain, rule.path);
             let state =
-                before.get(&name).cloned().unwrap_or_else(|| Arc::new(RouteState::new(name.clone(), setup.workers)));
-            self.sets.extend(sets.get(rule.backend).map(|set| (name.clone(), Arc::clone(set))));
+                previous.get(&name).cloned().unwrap_or_else(|| Arc::new(RouteState::new(name.clone(), setup.workers)));
+            self.upstream_sets.extend(upstream_sets.get(rule.backend).map(|set| (name.clone(), Arc::clone(set))));
             self.routes.insert(name, Arc::clone(&state));
-            LiveRoute::new(rule, table, &sets, state).map(Arc::new)
+            LiveRoute::new(rule, table, &upstream_sets, state).map(Arc::new)
         };
         let challenges = table
             .key_authorizations
@@ -97,7 +97,7 @@ impl Registry {
             .filter_map(|response| Some((response.split_once('.')?.0.to_owned(), response.clone().into())));
         let mut live =
             LiveTable { can_serve: !table.is_cut_off, challenges: challenges.collect(), ..LiveTable::default() };
-        let own_certificate = |domain: &str| {
+        let tls_target_for = |domain: &str| {
             let acceptor = table.secrets.certificates.get(domain).and_then(|found| self.acceptors.get(&found.chain));
             acceptor.cloned().map_or(TlsTarget::NoCertificate, TlsTarget::Certificate)
         };
@@ -106,13 +106,13 @@ impl Registry {
             let target = if rule.tls == RouteTls::Passthrough {
                 TlsTarget::Passthrough(Arc::clone(&route))
             } else {
-                own_certificate(&rule.domain)
+                tls_target_for(&rule.domain)
             };
             live.server_names.insert(&rule.domain, "", false, target);
             live.router.insert(&rule.domain, &rule.path, rule.strip_path, route);
         }
         if let Some(domain) = &table.dashboard {
-            live.server_names.insert(domain, "", false, own_certificate(domain));
+            live.server_names.insert(domain, "", false, tls_target_for(domain));
             live.dashboard = Some(domain.clone());
         }
         for port in &table.ports {
@@ -121,7 +121,7 @@ impl Registry {
             match (port.protocol, port.host_port) {
                 (Protocol::Tcp, HTTP_PORT) => live.http_fallback = compile_route(&fallback()),
                 (Protocol::Tcp, HTTPS_PORT) => live.https_fallback = compile_route(&fallback()),
-                key => live.ports.extend(sets.get(port.backend).map(|set| (key, Arc::clone(set)))),
+                key => live.ports.extend(upstream_sets.get(port.backend).map(|set| (key, Arc::clone(set)))),
             }
         }
         live
@@ -129,25 +129,25 @@ impl Registry {
 
     /// Marks the services of the next compiled table as starting, so that a request that reaches no replica waits for a
     /// while instead of failing.
-    pub(crate) fn count_as_starting(&mut self, next: &Table) {
+    pub(crate) fn mark_starting(&mut self, next: &Table) {
         let services = next.backends.iter().map(|backend| (backend.deployment.clone(), backend.service.clone()));
-        self.starting.extend(services.map(|service| (service, u64::MAX)));
+        self.starting_until.extend(services.map(|service| (service, u64::MAX)));
     }
 
     fn compile_backends(&mut self, table: &Table, setup: &Setup<'_>) -> Vec<Arc<UpstreamSet>> {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
-        self.listed = endpoints.map(|endpoint| endpoint.container.clone()).collect();
-        self.withdrawn.retain(|container| self.listed.contains(container));
+        self.listed_containers = endpoints.map(|endpoint| endpoint.container.clone()).collect();
+        self.withdrawn.retain(|container| self.listed_containers.contains(container));
         let is_replaced = |node, container: &String| {
             table.abandoned.get(&node).is_some_and(|remaining| !remaining.contains(container))
-                && !self.listed.contains(container)
+                && !self.listed_containers.contains(container)
         };
         let is_lost = |key: &UpstreamKey| {
             key.remote.is_some_and(|node| table.down_nodes.contains(&node) || is_replaced(node, &key.container))
         };
         self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.mark_lost());
         self.upstreams.retain(|key, upstream| upstream.strong_count() > 0 && !is_lost(key));
-        let was_starting = std::mem::take(&mut self.starting);
+        let was_starting = std::mem::take(&mut self.starting_until);
         let compile = |backend: &Backend| {
             let upstreams = backend.endpoints.iter().map(|endpoint| {
                 let key = UpstreamKey {
@@ -167,7 +167,7 @@ impl Registry {
                 // A container without a health check counts as running before its application is listening.
                 (false, _) => was_starting.get(&service).map_or(0, |until| setup.wait_until_ms.min(*until)),
             };
-            self.starting.insert(service, set.starting_until_ms);
+            self.starting_until.insert(service, set.starting_until_ms);
             Arc::new(set)
         };
         table.backends.iter().map(compile).collect()
@@ -176,10 +176,10 @@ impl Registry {
     /// Loads the table's certificates. Only new ones are parsed, because checking an RSA key takes milliseconds.
     fn load_certificates(&mut self, table: &Table, tickets: &Arc<SessionTickets>) {
         tickets.set_secrets(&table.secrets.tickets);
-        let before = std::mem::take(&mut self.acceptors);
+        let previous = std::mem::take(&mut self.acceptors);
         for (domain, certificate) in &table.secrets.certificates {
-            let known = before.get(&certificate.chain).or_else(|| self.acceptors.get(&certificate.chain)).cloned();
-            match known.map_or_else(|| WebAcceptor::new(certificate, tickets), Ok) {
+            let existing = previous.get(&certificate.chain).or_else(|| self.acceptors.get(&certificate.chain)).cloned();
+            match existing.map_or_else(|| WebAcceptor::new(certificate, tickets), Ok) {
                 Ok(acceptor) => drop(self.acceptors.insert(certificate.chain.clone(), acceptor)),
                 Err(error) => tracing::warn!(domain, %error, "cannot serve the certificate"),
             }
@@ -190,10 +190,10 @@ impl Registry {
         let withdrawn = self.withdrawn.contains(&key.container);
         // Reuse an upstream only if its withdrawal state matches. After a finished withdrawal, the old upstream stays
         // withdrawn and the container gets a new one.
-        if let Some(known) = self.upstreams.get(&key).and_then(Weak::upgrade)
-            && known.is_withdrawn() == withdrawn
+        if let Some(existing) = self.upstreams.get(&key).and_then(Weak::upgrade)
+            && existing.is_withdrawn() == withdrawn
         {
-            return known;
+            return existing;
         }
         let fresh = Arc::new(Upstream::new(key.clone(), workers));
         fresh.set_withdrawn(withdrawn);
@@ -204,7 +204,7 @@ impl Registry {
     /// Withdraws every upstream of a container, and returns those that are still in use. If the active table no longer
     /// lists the container, a later table may restore it, because the container has been restarted by then.
     pub(crate) fn withdraw(&mut self, container: &str) -> Vec<Arc<Upstream>> {
-        if self.listed.contains(container) {
+        if self.listed_containers.contains(container) {
             self.withdrawn.insert(container.to_owned());
         }
         let container_upstreams = self.container_upstreams(container);
@@ -216,11 +216,11 @@ impl Registry {
 
     /// Returns whether the active table lists this container.
     pub(crate) fn is_listed(&self, container: &str) -> bool {
-        self.listed.contains(container)
+        self.listed_containers.contains(container)
     }
 
     pub(crate) fn in_flight_by_route(&self) -> impl Iterator<Item = (&String, u64)> {
-        self.sets.iter().map(|(name, set)| (name, set.active() as u64))
+        self.upstream_sets.iter().map(|(name, set)| (name, set.active() as u64))
     }
 
     /// Undoes a withdrawal.
@@ -236,7 +236,7 @@ impl Registry {
         self.upstreams
             .iter()
             .filter(|(key, _)| key.container == container)
-            .filter_map(|(_, known)| known.upgrade())
+            .filter_map(|(_, existing)| existing.upgrade())
             .collect()
     }
 

@@ -63,12 +63,12 @@ impl RouteState {
 }
 
 impl LiveRoute {
-    /// Compiles a rule. `sets` holds the upstreams of the table's backends. Returns `None` if the rule refers to a
+    /// Compiles a rule. `upstream_sets` holds the upstreams of the table's backends. Returns `None` if the rule refers to a
     /// missing backend.
     pub(crate) fn new(
         rule: &RouteRule,
         table: &Table,
-        sets: &[Arc<UpstreamSet>],
+        upstream_sets: &[Arc<UpstreamSet>],
         state: Arc<RouteState>,
     ) -> Option<Self> {
         let decrypted = table.secrets.route_options.get(&state.name);
@@ -83,8 +83,8 @@ impl LiveRoute {
             tls: rule.tls,
             https_only: rule.https_only,
             lacks_secrets: options.has_secrets() && decrypted.is_none(),
-            upstreams: Arc::clone(sets.get(rule.backend)?),
-            auth_upstreams: rule.auth_backend.and_then(|backend| sets.get(backend).cloned()),
+            upstreams: Arc::clone(upstream_sets.get(rule.backend)?),
+            auth_upstreams: rule.auth_backend.and_then(|backend| upstream_sets.get(backend).cloned()),
             request_headers: HeaderEdits::new(&options.request_headers, SecretText::reveal),
             response_headers: HeaderEdits::new(&options.response_headers, String::as_str),
             controlled_headers: controlled.filter_map(|name| name.parse().ok()).collect(),

@@ -19,9 +19,9 @@ pub(crate) struct BadPath;
 /// A request target: the normalized path, and the query as it was sent.
 #[derive(Debug)]
 pub(crate) struct Target {
-    pub(crate) normal: PathAndQuery,
+    pub(crate) normalized: PathAndQuery,
     /// The target as it was sent, or `None` if it was already normalized.
-    pub(crate) sent: Option<PathAndQuery>,
+    pub(crate) original: Option<PathAndQuery>,
     /// The target as seen by an application that treats `%2F` as a slash, or `None` if the path contains no `%2F`.
     pub(crate) slashes_decoded: Option<PathAndQuery>,
 }
@@ -40,29 +40,29 @@ impl Target {
         } else {
             None
         };
-        let normal = match (&path, uri.path_and_query()) {
+        let normalized = match (&path, uri.path_and_query()) {
             // The common case, which needs no copy. It excludes an absolute target that has a query but no path.
             (Cow::Borrowed(_), Some(as_sent)) if !as_sent.as_str().starts_with('?') => as_sent.clone(),
             _ => with_query(&path, uri.query())?,
         };
-        let sent = match path {
+        let original = match path {
             // Normalization may have removed a segment that hides `..` behind `%2F`.
-            Cow::Owned(path) if path != uri.path() && !hides_parent(uri.path()) => {
+            Cow::Owned(path) if path != uri.path() && !hides_dot_dot(uri.path()) => {
                 Some(with_query(uri.path(), uri.query())?)
             }
             Cow::Owned(_) | Cow::Borrowed(_) => None,
         };
-        Ok(Target { normal, sent, slashes_decoded })
+        Ok(Target { normalized, original, slashes_decoded })
     }
 
     /// Returns the target as it was sent.
     pub(crate) fn as_sent(&self) -> &PathAndQuery {
-        self.sent.as_ref().unwrap_or(&self.normal)
+        self.original.as_ref().unwrap_or(&self.normalized)
     }
 }
 
-fn hides_parent(path: &str) -> bool {
-    let unescaped = unescape(path);
+fn hides_dot_dot(path: &str) -> bool {
+    let unescaped = normalize_escapes(path);
     unescaped.contains("%2F") && unescaped.replace("%2F", "/").split('/').any(|segment| segment == "..")
 }
 
@@ -71,9 +71,9 @@ fn hides_parent(path: &str) -> bool {
 pub(crate) fn is_unambiguous(path: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     !path.starts_with("//")
-        && path.bytes().all(|byte| is_plain(byte) || b"%[]{}|^".contains(&byte))
+        && path.bytes().all(|byte| is_path_char(byte) || b"%[]{}|^".contains(&byte))
         && path.split('%').skip(1).all(is_escape)
-        && unescape(path).split('/').all(|segment| !matches!(segment, "." | ".."))
+        && normalize_escapes(path).split('/').all(|segment| !matches!(segment, "." | ".."))
 }
 
 fn with_query(path: &str, query: Option<&str>) -> Result<PathAndQuery, BadPath> {
@@ -91,46 +91,46 @@ fn with_query(path: &str, query: Option<&str>) -> Result<PathAndQuery, BadPath> 
 /// - `//` becomes one slash, and `.` and `..` are resolved (RFC 3986, 5.2.4).
 pub(crate) fn normalize(path: &str) -> Result<Cow<'_, str>, BadPath> {
     // `OPTIONS *` refers to the server, not to a path.
-    if path == "*" || is_normal(path) {
+    if path == "*" || is_normalized(path) {
         return Ok(Cow::Borrowed(path));
     }
-    let unescaped = unescape(path);
-    let mut normal = String::with_capacity(unescaped.len());
+    let unescaped = normalize_escapes(path);
+    let mut normalized = String::with_capacity(unescaped.len());
     for segment in unescaped.split('/') {
         match segment {
             "" | "." => {}
-            ".." => normal.truncate(normal.rfind('/').ok_or(BadPath)?),
+            ".." => normalized.truncate(normalized.rfind('/').ok_or(BadPath)?),
             name => {
-                normal.push('/');
-                normal.push_str(name);
+                normalized.push('/');
+                normalized.push_str(name);
             }
         }
     }
     // A path that ends in a slash or a dot segment refers to a directory.
     if unescaped.rsplit('/').next().is_none_or(|last| matches!(last, "" | "." | "..")) {
-        normal.push('/');
+        normalized.push('/');
     }
-    Ok(Cow::Owned(normal))
+    Ok(Cow::Owned(normalized))
 }
 
 /// Normalizes a route prefix. `%2F` in a prefix means a slash, because a target with `%2F` is matched in both forms.
 pub(crate) fn normalize_prefix(prefix: &str) -> Cow<'_, str> {
-    let normal = normalize(prefix).unwrap_or(Cow::Borrowed(prefix));
-    if normal.contains("%2F") { Cow::Owned(normal.replace("%2F", "/")) } else { normal }
+    let normalized = normalize(prefix).unwrap_or(Cow::Borrowed(prefix));
+    if normalized.contains("%2F") { Cow::Owned(normalized.replace("%2F", "/")) } else { normalized }
 }
 
 /// Returns whether a path is already normalized. Nearly all paths are, and checking is cheaper than copying.
-fn is_normal(path: &str) -> bool {
+fn is_normalized(path: &str) -> bool {
     let Some(relative) = path.strip_prefix('/') else { return false };
     let mut segments = relative.split('/');
     let last = segments.next_back().unwrap_or_default();
     segments.all(|segment| !matches!(segment, "" | "." | ".."))
         && !matches!(last, "." | "..")
-        && relative.bytes().all(is_plain)
+        && relative.bytes().all(is_path_char)
 }
 
 /// Normalizes the percent-encoding.
-fn unescape(path: &str) -> String {
+fn normalize_escapes(path: &str) -> String {
     let mut unescaped = String::with_capacity(path.len());
     let mut rest = path.as_bytes();
     while let Some((&byte, after)) = rest.split_first() {
@@ -139,7 +139,7 @@ fn unescape(path: &str) -> String {
                 let byte = (hex_value(*high) << 4) | hex_value(*low);
                 (byte, is_unreserved(byte), after)
             }
-            _ => (byte, is_plain(byte), after),
+            _ => (byte, is_path_char(byte), after),
         };
         if plain {
             unescaped.push(char::from(byte));
@@ -163,7 +163,7 @@ fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Returns whether the character may appear unescaped in a path (RFC 3986, 3.3).
-fn is_plain(byte: u8) -> bool {
+fn is_path_char(byte: u8) -> bool {
     is_unreserved(byte)
         || matches!(
             byte,

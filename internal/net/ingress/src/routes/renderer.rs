@@ -11,15 +11,15 @@ use jaco_types::{
     PACKET_LOSS_DETAIL, PingResults, PortRoute, ReplicaDesired, ReplicaObserved, Route, VolumeCopy,
 };
 
-use super::section::{Nodes, RoutesAndPorts, Section, section};
+use super::section::{NodeReachability, RoutesAndPorts, Section, section};
 use super::table::{Backend, PortRule, RouteRule, Table};
 
 #[cfg(test)]
 mod tests;
 
-/// Builds the table for the node `own`.
-pub fn render(view: &View, own: NodeId) -> Table {
-    Renderer::default().render(view, own)
+/// Builds the table for the node `local_node`.
+pub fn render(view: &View, local_node: NodeId) -> Table {
+    Renderer::default().render(view, local_node)
 }
 
 /// Caches the sections of the last table, with the inputs that they were rendered from.
@@ -27,14 +27,14 @@ pub fn render(view: &View, own: NodeId) -> Table {
 pub(crate) struct Renderer {
     pub(crate) pings: PingResults,
     view: View,
-    nodes: Option<Nodes>,
+    nodes: Option<NodeReachability>,
     sections: BTreeMap<DeploymentName, Section>,
 }
 
 impl Renderer {
     /// Builds the table. Without ping results, it equals the result of [`render`].
-    pub(crate) fn render(&mut self, view: &View, own: NodeId) -> Table {
-        let nodes = Nodes::read(view, own, &self.pings);
+    pub(crate) fn render(&mut self, view: &View, local_node: NodeId) -> Table {
+        let nodes = NodeReachability::read(view, local_node, &self.pings);
         self.drop_outdated(view, &nodes);
         let mut table = base_table(view, &nodes);
         for (deployment, routes_and_ports) in routes_and_ports(view) {
@@ -43,13 +43,13 @@ impl Renderer {
         }
         // Deployments may share a domain, and the domain's last rule decides how TLS is terminated.
         table.routes.sort_by(|one, other| (&one.domain, &one.path).cmp(&(&other.domain, &other.path)));
-        table.is_cut_off = is_partitioned(view, own, &table, &self.pings);
+        table.is_cut_off = is_partitioned(view, local_node, &table, &self.pings);
         self.view = view.clone();
         self.nodes = Some(nodes);
         table
     }
 
-    fn drop_outdated(&mut self, view: &View, nodes: &Nodes) {
+    fn drop_outdated(&mut self, view: &View, nodes: &NodeReachability) {
         let has_same_certificates = view.shares::<AcmeSettings>(&self.view)
             && view.shares::<ManagedCertificate>(&self.view)
             && view.shares::<CustomCertificate>(&self.view);
@@ -66,30 +66,30 @@ impl Renderer {
 /// Returns whether this node is partitioned: either no other node responds to it and it runs none of the replicas, or
 /// the leader has evicted it as unreachable, which happens only while most nodes can serve. A lost quorum, a mesh-wide
 /// failure or a broken service therefore never takes all nodes out of service.
-fn is_partitioned(view: &View, own: NodeId, table: &Table, pings: &PingResults) -> bool {
-    let status = view.get::<NodeStatus>(&own.to_string());
+fn is_partitioned(view: &View, local_node: NodeId, table: &Table, pings: &PingResults) -> bool {
+    let status = view.get::<NodeStatus>(&local_node.to_string());
     // An evicted node stays in service if it has volume data and a local replica of every backend, because those
     // replicas may be the only ones that work.
-    let serves_alone = || {
-        let is_here = |backend: &Backend| backend.endpoints.iter().any(|endpoint| endpoint.remote.is_none());
+    let is_self_sufficient = || {
+        let has_local_endpoint = |backend: &Backend| backend.endpoints.iter().any(|endpoint| endpoint.remote.is_none());
         let is_in_use = |copy: &VolumeCopy| copy.is_written && !copy.is_superseded() && !copy.is_external();
-        table.backends.iter().filter(|backend| !backend.endpoints.is_empty()).all(is_here)
-            && view.on_node::<VolumeCopy>(own).any(is_in_use)
+        table.backends.iter().filter(|backend| !backend.endpoints.is_empty()).all(has_local_endpoint)
+            && view.on_node::<VolumeCopy>(local_node).any(is_in_use)
     };
     let is_evicted =
-        status.is_some_and(|status| status.is_evicted() && !status.conditions().is_reachable && !serves_alone());
-    let misses = pings.values().filter(|has_responded| !**has_responded).count();
+        status.is_some_and(|status| status.is_evicted() && !status.conditions().is_reachable && !is_self_sufficient());
+    let failed_pings = pings.values().filter(|has_responded| !**has_responded).count();
     let mut endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints).peekable();
     let has_only_remote = endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.remote.is_some());
     // A node whose mesh interface has failed sends no pings.
-    let has = |detail: &str| status.is_some_and(|status| status.details.contains_key(detail));
-    let misses_peers = has(MESH_DETAIL) || misses > 0;
+    let has_detail = |detail: &str| status.is_some_and(|status| status.details.contains_key(detail));
+    let has_unreachable_peers = has_detail(MESH_DETAIL) || failed_pings > 0;
     // Check for packet loss too, because retried pings get through a lossy link.
-    (is_evicted && (misses_peers || has(PACKET_LOSS_DETAIL)))
-        || (misses_peers && misses == pings.len() && has_only_remote)
+    (is_evicted && (has_unreachable_peers || has_detail(PACKET_LOSS_DETAIL)))
+        || (has_unreachable_peers && failed_pings == pings.len() && has_only_remote)
 }
 
-fn base_table(view: &View, nodes: &Nodes) -> Table {
+fn base_table(view: &View, nodes: &NodeReachability) -> Table {
     let orders = view.list::<ManagedCertificate>().filter_map(|managed| managed.order.as_ref());
     let remaining = |node: NodeId| {
         let observed = |desired: &ReplicaDesired| view.get::<ReplicaObserved>(desired.id.as_str());
@@ -117,12 +117,12 @@ fn routes_and_ports(view: &View) -> BTreeMap<&DeploymentName, RoutesAndPorts<'_>
 }
 
 fn append(table: &mut Table, section: &Section) {
-    let first = table.backends.len();
+    let offset = table.backends.len();
     table.backends.extend_from_slice(&section.backends);
     table.routes.extend(section.routes.iter().map(|rule| RouteRule {
-        backend: first + rule.backend,
-        auth_backend: rule.auth_backend.map(|backend| first + backend),
+        backend: offset + rule.backend,
+        auth_backend: rule.auth_backend.map(|backend| offset + backend),
         ..rule.clone()
     }));
-    table.ports.extend(section.ports.iter().map(|rule| PortRule { backend: first + rule.backend, ..*rule }));
+    table.ports.extend(section.ports.iter().map(|rule| PortRule { backend: offset + rule.backend, ..*rule }));
 }

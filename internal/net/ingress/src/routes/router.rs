@@ -34,7 +34,7 @@ struct Rule<T> {
 
 /// The rule that matches a request.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Found<'a, T> {
+pub struct RouteMatch<'a, T> {
     /// The value that was inserted with the rule.
     pub value: &'a T,
     /// Number of bytes to strip from the start of the path. 0 unless the rule strips its prefix.
@@ -72,24 +72,28 @@ impl<T> Router<T> {
     /// Some applications treat `%2F` as a slash, so `/admin%2Fx` must not bypass the rule for `/admin`. If the target
     /// matches a different rule when interpreted that way, that rule applies, and the target is forwarded with slashes.
     /// Otherwise `%2F` is preserved.
-    pub(crate) fn find_target<'t>(&self, host: &str, target: &'t Target) -> Option<(Found<'_, T>, &'t PathAndQuery)> {
-        let literal = self.find(host, target.normal.path());
+    pub(crate) fn find_target<'t>(
+        &self,
+        host: &str,
+        target: &'t Target,
+    ) -> Option<(RouteMatch<'_, T>, &'t PathAndQuery)> {
+        let literal = self.find(host, target.normalized.path());
         if let Some(decoded) = &target.slashes_decoded
             && let Some(found) = self.find(host, decoded.path())
             && !literal.as_ref().is_some_and(|literal| std::ptr::eq(literal.value, found.value))
         {
             return Some((found, decoded));
         }
-        literal.map(|found| (found, &target.normal))
+        literal.map(|found| (found, &target.normalized))
     }
 
     /// Finds the host's rule with the longest prefix of `path`, or otherwise its catch-all. `host` may be written as in
     /// a `Host` header: in any letter case, and with an optional port or trailing dot. `path` must be normalized.
-    pub fn find(&self, host: &str, path: &str) -> Option<Found<'_, T>> {
+    pub fn find(&self, host: &str, path: &str) -> Option<RouteMatch<'_, T>> {
         let host = self.host(host)?;
         host.longest_prefix(path)
-            .map(|(length, rule)| Found { value: &rule.value, strip: if rule.strip { length } else { 0 } })
-            .or_else(|| host.catch_all.as_ref().map(|rule| Found { value: &rule.value, strip: 0 }))
+            .map(|(length, rule)| RouteMatch { value: &rule.value, strip: if rule.strip { length } else { 0 } })
+            .or_else(|| host.catch_all.as_ref().map(|rule| RouteMatch { value: &rule.value, strip: 0 }))
     }
 
     /// Returns whether the target can be forwarded as it was sent, because no application could interpret it as
@@ -101,7 +105,7 @@ impl<T> Router<T> {
             return true;
         }
         let sent = target.as_sent().path();
-        let normal = target.normal.path();
+        let normal = target.normalized.path();
         let has_same_prefix = match host.longest_prefix(normal) {
             None => true,
             Some((length, rule)) => {

@@ -70,24 +70,24 @@ impl<'a> From<Destination<'a>> for Recipients<'a> {
 
 /// The state that determines whether this node can reach the containers on other nodes.
 #[derive(PartialEq, Eq)]
-pub(super) struct Nodes {
-    own: NodeId,
+pub(super) struct NodeReachability {
+    local_node: NodeId,
     in_mesh: BTreeSet<NodeId>,
     /// The nodes that are not fully reachable.
     impaired: BTreeMap<NodeId, Reachability>,
 }
 
-impl Nodes {
-    pub(super) fn read(view: &View, own: NodeId, echoes: &PingResults) -> Self {
+impl NodeReachability {
+    pub(super) fn read(view: &View, local_node: NodeId, pings: &PingResults) -> Self {
         // A node needs neither the leader nor the mesh to reach its own containers.
-        let reachability = |status: &NodeStatus| match status.id == own {
+        let reachability = |status: &NodeStatus| match status.id == local_node {
             true if status.conditions().can_run => Reachability::Reachable,
             true => Reachability::Suspect,
-            false => status.reachability(echoes),
+            false => status.reachability(pings),
         };
         let all = view.list::<NodeStatus>().map(|status| (status.id, reachability(status)));
-        Nodes {
-            own,
+        NodeReachability {
+            local_node,
             in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).collect(),
             impaired: all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect(),
         }
@@ -119,7 +119,7 @@ pub(super) struct Section {
 /// [`Renderer`](super::renderer::Renderer) caches the result, so it must track every kind of record that is read here.
 pub(super) fn section<'a>(
     view: &'a View,
-    nodes: &Nodes,
+    nodes: &NodeReachability,
     deployment: &'a DeploymentName,
     routes_and_ports: &RoutesAndPorts<'a>,
 ) -> Section {
@@ -151,8 +151,8 @@ pub(super) fn section<'a>(
             backend(&mut section, Destination { key, port: auth.port, other_ports: BTreeMap::new() }.into())
         });
         let recipients = recipients(view, &candidates, (&route.deployment, &route.service), route.port, |spec| {
-            let same = spec.routes.iter().find(|old| (&old.domain, &old.path) == (&route.domain, &route.path))?;
-            Some((&same.service, same.port))
+            let matching = spec.routes.iter().find(|old| (&old.domain, &old.path) == (&route.domain, &route.path))?;
+            Some((&matching.service, matching.port))
         });
         let backend = backend(&mut section, recipients);
         section.routes.push(RouteRule {
@@ -170,9 +170,9 @@ pub(super) fn section<'a>(
         let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
-            let (name, same) =
+            let (name, matching) =
                 published.find(|(_, old)| (old.protocol, old.host_port) == (port.protocol, port.host_port))?;
-            Some((name, same.target))
+            Some((name, matching.target))
         });
         let backend = backend(&mut section, recipients);
         section.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
@@ -182,26 +182,27 @@ pub(super) fn section<'a>(
 
 fn candidates<'a>(
     view: &'a View,
-    nodes: &Nodes,
+    nodes: &NodeReachability,
     deployment: &'a DeploymentName,
 ) -> BTreeMap<ServiceKey<'a>, Vec<Candidate>> {
-    let &Nodes { own, ref in_mesh, ref impaired } = nodes;
+    let &NodeReachability { local_node, ref in_mesh, ref impaired } = nodes;
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for desired in view.replicas_of(deployment).filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
-        let remote = (observed.node != own).then_some(observed.node);
+        let remote = (observed.node != local_node).then_some(observed.node);
         let impairment = impaired.get(&observed.node).copied();
-        let is_outside_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
+        let is_outside_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&local_node));
         if impairment == Some(Reachability::Lost) || is_outside_mesh {
             continue;
         }
         // A container in health verification shares the requests with its predecessor. Connections that the new
         // container refuses are retried on the predecessor.
-        let is_second = observed.trial == Some(VerificationState::Open)
+        let overlaps_predecessor = observed.trial == Some(VerificationState::Open)
             && observed.outgoing.is_some()
             && observed.generation == desired.generation;
-        let unverified = is_second.then_some((observed.container_id.as_deref(), observed.endpoints.as_slice()));
+        let unverified =
+            overlaps_predecessor.then_some((observed.container_id.as_deref(), observed.endpoints.as_slice()));
         for (container, endpoints) in observed.serving(desired).into_iter().chain(unverified) {
             let Some(first) = endpoints.first() else { continue };
             let is_current = observed.generation == desired.generation && container == observed.container_id.as_deref();
@@ -253,8 +254,11 @@ fn recipients<'a>(
     if containers_of(service).is_empty() {
         return destination(old, old_port).into();
     }
-    let is_unproven = containers_of(service).iter().all(|candidate| candidate.is_unverified);
-    Recipients { destination: destination(service, port), predecessor: is_unproven.then(|| destination(old, old_port)) }
+    let is_unverified_service = containers_of(service).iter().all(|candidate| candidate.is_unverified);
+    Recipients {
+        destination: destination(service, port),
+        predecessor: is_unverified_service.then(|| destination(old, old_port)),
+    }
 }
 
 /// Returns whether the service scales to zero and its first replica has not failed.
@@ -291,7 +295,7 @@ fn endpoints<'a>(
             container: candidate.container.clone(),
             remote: candidate.remote,
             protocol: protocol_of(view.spec(deployment, candidate.revision), service, port)
-                .filter(|own| *own != default_protocol),
+                .filter(|protocol| *protocol != default_protocol),
         }
     };
     found.into_iter().map(endpoint).collect()
@@ -299,7 +303,11 @@ fn endpoints<'a>(
 
 /// Returns the services with a container that is being created or started. A replica that is pulling its image, is
 /// waiting, or has failed does not count.
-fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a DeploymentName) -> BTreeSet<ServiceKey<'a>> {
+fn starting_services<'a>(
+    view: &'a View,
+    nodes: &NodeReachability,
+    deployment: &'a DeploymentName,
+) -> BTreeSet<ServiceKey<'a>> {
     let is_starting = |replica: &&ReplicaObserved| {
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
             && (replica.message.is_none() || replica.awaits_health())
@@ -324,7 +332,8 @@ fn is_https_only(view: &View, route: &Route) -> bool {
 /// Returns the protocol for a container port, or `None` if the revision is not stored or lacks the service.
 fn protocol_of(revision: Option<&DeploymentSpec>, service: &ServiceName, port: u16) -> Option<UpstreamProtocol> {
     let labels = &revision?.services.get(service)?.container.labels;
-    let names_port = |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));
-    let requested = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(names_port));
+    let includes_port =
+        |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));
+    let requested = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(includes_port));
     Some(requested.map_or(UpstreamProtocol::Http1, |(_, protocol)| *protocol))
 }

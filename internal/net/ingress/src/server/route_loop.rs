@@ -26,18 +26,18 @@ impl Ingress {
     /// A store without a cluster record has not been populated yet, so the cached table stays active until that record
     /// exists. After a restart, start this loop only once the store has caught up with its previous state, because an
     /// older view would restore old routes.
-    pub async fn route_loop(&self, store: Arc<dyn Store>, own: NodeId, stop: CancellationToken) {
+    pub async fn route_loop(&self, store: Arc<dyn Store>, local_node: NodeId, stop: CancellationToken) {
         let (tables, to_cache) = watch::channel(Arc::default());
         // A slow disk must not delay the next table.
         tokio::join!(
-            stop.run_until_cancelled(self.follow(&*store, own, tables)),
+            stop.run_until_cancelled(self.watch_state(&*store, local_node, tables)),
             self.write_cache_loop(to_cache, &stop)
         );
     }
 
-    async fn follow(&self, store: &dyn Store, own: NodeId, tables: watch::Sender<Arc<Table>>) {
+    async fn watch_state(&self, store: &dyn Store, local_node: NodeId, tables: watch::Sender<Arc<Table>>) {
         let mut watcher = store.watch(WatchFrom::Now);
-        let mut pace = PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL);
+        let mut limiter = PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL);
         let mut renderer = Renderer::default();
         let mut pings = self.shared.pings.subscribe();
         renderer.pings.clone_from(&pings.borrow());
@@ -51,20 +51,20 @@ impl Ingress {
                 },
                 Ok(()) = pings.changed() => renderer.pings.clone_from(&pings.borrow_and_update()),
             }
-            pace.acquire(store.view().count::<ReplicaDesired>()).await;
+            limiter.acquire(store.view().count::<ReplicaDesired>()).await;
             while watcher.try_next().is_some() {}
-            if let Some(table) = self.apply_view(&store.view(), own, &mut renderer) {
+            if let Some(table) = self.apply_view(&store.view(), local_node, &mut renderer) {
                 tables.send_replace(Arc::new(table));
             }
         }
     }
 
     /// Activates the table for a view, and returns it if it has changed.
-    fn apply_view(&self, view: &View, own: NodeId, renderer: &mut Renderer) -> Option<Table> {
+    fn apply_view(&self, view: &View, local_node: NodeId, renderer: &mut Renderer) -> Option<Table> {
         view.cluster()?;
         let secrets =
             self.decryptor.as_deref().map(|decryptor| TableSecrets::decrypt(view, decryptor)).unwrap_or_default();
-        let table = Table { secrets, ..renderer.render(view, own) };
+        let table = Table { secrets, ..renderer.render(view, local_node) };
         let is_new = self.apply(&table);
         self.applied_index.send_replace(view.index());
         is_new.then_some(table)
@@ -72,10 +72,10 @@ impl Ingress {
 
     async fn write_cache_loop(&self, mut tables: watch::Receiver<Arc<Table>>, stop: &CancellationToken) {
         let Some(path) = &self.cache_file else { return };
-        let mut pace = PassLimiter::new(MAX_CACHE_INTERVAL);
+        let mut limiter = PassLimiter::new(MAX_CACHE_INTERVAL);
         while tables.changed().await.is_ok() {
             let replicas = tables.borrow().backends.iter().map(|backend| backend.endpoints.len()).sum();
-            stop.run_until_cancelled(pace.acquire(replicas)).await;
+            stop.run_until_cancelled(limiter.acquire(replicas)).await;
             let table = Arc::clone(&tables.borrow_and_update());
             let (path, key) = (path.clone(), self.cache_key.clone());
             let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;

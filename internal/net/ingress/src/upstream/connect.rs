@@ -49,7 +49,7 @@ pub(crate) async fn tcp(
     addresses: &Addresses,
 ) -> Result<TcpStream, ConnectError> {
     let mut stream = timeout(limits.connect_timeout, TcpStream::connect(upstream.key.address)).await??;
-    listen::prepare(&stream)?;
+    listen::set_socket_options(&stream)?;
     if upstream.key.protocol == UpstreamProtocol::ProxyV2 {
         stream.write_all(&addresses.header()).await?;
     }
@@ -120,6 +120,6 @@ pub(crate) async fn http2(
             tracing::debug!(%address, %error, "upstream connection closed");
         }
     });
-    upstream.share_http2(worker.index, &shared, limits.upstream_idle);
+    upstream.put_http2(worker.index, &shared, limits.upstream_idle);
     Ok(shared)
 }

@@ -59,9 +59,9 @@ impl Http2Pool {
         self.0.iter().find(|connection| connection.window == window && connection.has_capacity()).cloned()
     }
 
-    /// Adds a connection to the pool. Beyond `bound` connections, it serves only the request that opened it.
-    pub(super) fn add(&mut self, connection: &Http2Connection, bound: usize) {
-        if self.0.len() < bound {
+    /// Adds a connection to the pool. Beyond `max_connections` connections, it serves only the request that opened it.
+    pub(super) fn add(&mut self, connection: &Http2Connection, max_connections: usize) {
+        if self.0.len() < max_connections {
             self.0.push(connection.clone());
         }
     }

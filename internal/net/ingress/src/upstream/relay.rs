@@ -20,20 +20,20 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// Connects the client to the first reachable replica, and relays until the connection closes.
 pub(crate) async fn relay(
     shared: &Shared,
-    set: &UpstreamSet,
+    upstreams: &UpstreamSet,
     client: impl AsyncRead + AsyncWrite + Unpin,
     addresses: &Addresses,
     counters: Option<&RouteCounters>,
 ) -> io::Result<()> {
     let mut tried = Vec::new();
-    while let Some(in_flight) = set.choose(rand::random(), shared.clock.now_ms(), &tried) {
+    while let Some(in_flight) = upstreams.choose(rand::random(), shared.clock.now_ms(), &tried) {
         let upstream = in_flight.upstream();
         tried.push(upstream.key.address);
         match connect::tcp(&shared.limits, upstream, addresses).await {
             Ok(stream) => {
                 return upstream
                     .new_lost_token()
-                    .run_until_cancelled(join(shared, client, stream, counters))
+                    .run_until_cancelled(copy_until_idle(shared, client, stream, counters))
                     .await
                     .unwrap_or(Ok(()));
             }
@@ -45,14 +45,14 @@ pub(crate) async fn relay(
 
 /// Copies in both directions until both are closed, or until both have been idle too long. A half-close is propagated,
 /// and the other direction stays open.
-async fn join(
+async fn copy_until_idle(
     shared: &Shared,
     client: impl AsyncRead + AsyncWrite + Unpin,
     upstream: TcpStream,
     counters: Option<&RouteCounters>,
 ) -> io::Result<()> {
     let clock = shared.clock;
-    let limit = shared.limits.tcp_idle_timeout;
+    let idle_timeout = shared.limits.tcp_idle_timeout;
     let last_read = AtomicU64::new(clock.now_micros());
     let mut client = TimedStream {
         stream: client,
@@ -65,7 +65,7 @@ async fn join(
     let copied = copy_bidirectional_with_sizes(&mut client, &mut upstream, BUFFER_BYTES, BUFFER_BYTES);
     let idle = async {
         loop {
-            let end = clock.instant(last_read.load(Relaxed)) + limit;
+            let end = clock.instant(last_read.load(Relaxed)) + idle_timeout;
             if end <= std::time::Instant::now() {
                 return;
             }

@@ -292,7 +292,7 @@ async fn local_container_serves_until_the_table_lists_its_successor() {
     let successor = Replica::named().await;
     let (ingress, address) = start(&table(&[leaving.address]));
     let name = container(leaving.address);
-    let mut withdrawn = std::pin::pin!(ingress.withdraw_own(&name, TEST_TIMEOUT));
+    let mut withdrawn = std::pin::pin!(ingress.withdraw_local(&name, TEST_TIMEOUT));
     assert!(futures_util::FutureExt::now_or_never(&mut withdrawn).is_none());
     let mut client = Client::connect(address).await;
     let open = client.send(get("/")).await.unwrap();
@@ -305,7 +305,7 @@ async fn local_container_serves_until_the_table_lists_its_successor() {
     assert_eq!(withdrawn.await, WithdrawalResult::Idle);
 
     // Without a leader, the table does not change.
-    assert_eq!(ingress.withdraw_own(&container(successor.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
+    assert_eq!(ingress.withdraw_local(&container(successor.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
     assert_eq!(fetch(address, get("/")).await.status, 503);
 }
 

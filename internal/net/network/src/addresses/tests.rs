@@ -199,7 +199,7 @@ proptest! {
             let view = cluster.view();
             let ranges: BTreeSet<_> = view.list::<Subnet>().map(|subnet| subnet.cidr).collect();
             prop_assert_eq!(ranges.len(), view.count::<Subnet>());
-            let needed: BTreeSet<_> = view.list::<Subnet>().map(|subnet| (AddressBlock::around(subnet.cidr), subnet.node)).collect();
+            let needed: BTreeSet<_> = view.list::<Subnet>().map(|subnet| (AddressBlock::containing(subnet.cidr), subnet.node)).collect();
             prop_assert_eq!(needed, view.list::<AddressBlock>().map(|block| (block.cidr, block.node)).collect());
         }
     }

@@ -93,7 +93,7 @@ impl Assignments {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.prune_reservations(&mut reserved);
         let key = (subnet.scope.clone(), assignee.id.to_owned());
-        let before =
+        let previous =
             reserved.get(&key).map(|reservation| reservation.address).filter(|address| subnet.cidr.contains(address));
         used.extend(reserved.values().map(|reservation| reservation.address));
         let services = subnet
@@ -118,7 +118,7 @@ impl Assignments {
             taken
         };
         let address =
-            before.or_else(take).ok_or_else(|| BridgeError::SubnetFull { scope: subnet.scope.clone(), range })?;
+            previous.or_else(take).ok_or_else(|| BridgeError::SubnetFull { scope: subnet.scope.clone(), range })?;
         reserved.insert(key, Reservation { address, since: Instant::now() });
         Ok(address)
     }
@@ -130,7 +130,7 @@ impl Assignments {
 
     /// Drops fulfilled and expired reservations, and returns the addresses in use.
     fn prune_reservations(&self, reserved: &mut Reservations) -> BTreeSet<Ipv4Addr> {
-        let seen: BTreeSet<Ipv4Addr> = self
+        let in_use: BTreeSet<Ipv4Addr> = self
             .shared
             .local
             .borrow()
@@ -138,7 +138,7 @@ impl Assignments {
             .flat_map(|container| container.addresses.values().flatten().copied())
             .collect();
         reserved
-            .retain(|_, Reservation { address, since }| !seen.contains(address) && since.elapsed() < RESERVATION_TTL);
-        seen
+            .retain(|_, Reservation { address, since }| !in_use.contains(address) && since.elapsed() < RESERVATION_TTL);
+        in_use
     }
 }

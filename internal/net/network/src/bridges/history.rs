@@ -15,10 +15,11 @@ impl History {
     /// Picks a free address: one that the replica used before, else a never-used one, else the least recently assigned
     /// one.
     pub(super) fn take(&mut self, replica: &str, free: &[Ipv4Addr]) -> Option<Ipv4Addr> {
-        let known: Vec<&(Ipv4Addr, String)> = self.0.iter().filter(|(address, _)| free.contains(address)).collect();
-        let own = known.iter().find(|(_, owner)| owner == replica).map(|(address, _)| address);
-        let unknown = || free.iter().find(|address| known.iter().all(|(other, _)| other != *address));
-        let address = *own.or_else(unknown).or(known.first().map(|(address, _)| address))?;
+        let free_entries: Vec<&(Ipv4Addr, String)> =
+            self.0.iter().filter(|(address, _)| free.contains(address)).collect();
+        let previous = free_entries.iter().find(|(_, owner)| owner == replica).map(|(address, _)| address);
+        let never_used = || free.iter().find(|address| free_entries.iter().all(|(other, _)| other != *address));
+        let address = *previous.or_else(never_used).or(free_entries.first().map(|(address, _)| address))?;
         self.0.retain(|(other, _)| *other != address);
         self.0.push_back((address, replica.to_owned()));
         if self.0.len() > MAX_ENTRIES {

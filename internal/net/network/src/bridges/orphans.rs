@@ -12,7 +12,7 @@ use crate::netlink::Socket;
 use crate::netlink::routes::NextHop;
 
 /// Returns the names of JACO's bridges that have a route.
-pub(super) fn routed() -> io::Result<BTreeSet<String>> {
+pub(super) fn routed_bridges() -> io::Result<BTreeSet<String>> {
     let socket = Socket::routing()?;
     let mut names = BTreeSet::new();
     for route in socket.routes()?.foreign {
@@ -20,12 +20,12 @@ pub(super) fn routed() -> io::Result<BTreeSet<String>> {
             names.insert(socket.link_name(index));
         }
     }
-    names.retain(|name| is_ours(name));
+    names.retain(|name| is_jaco_bridge(name));
     Ok(names)
 }
 
 /// Whether [`jaco_types::NetworkScope::bridge_name`] could have generated this name.
-fn is_ours(name: &str) -> bool {
+fn is_jaco_bridge(name: &str) -> bool {
     let hash = name.strip_prefix(BRIDGE_PREFIX);
     hash.is_some_and(|hash| hash.len() == 10 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

@@ -21,7 +21,7 @@ impl Bridges {
         found: Option<Network>,
         to_reconnect: &mut BTreeMap<String, LocalContainer>,
     ) -> Result<(), NetworkError> {
-        let inside: Vec<LocalContainer> = self
+        let attached: Vec<LocalContainer> = self
             .shared
             .local
             .borrow()
@@ -29,7 +29,7 @@ impl Bridges {
             .filter(|container| container.addresses.contains_key(name))
             .cloned()
             .collect();
-        for container in inside {
+        for container in attached {
             // If a container stays connected, removing the network fails below.
             if let Err(error) = self.engine().disconnect(name, &container.id).await {
                 tracing::debug!(network = name, replica = container.replica, %error, "cannot disconnect a container from the network");
@@ -60,7 +60,7 @@ impl Bridges {
     /// disconnecting and reconnecting.
     pub(crate) fn detached(&self, view: &View) -> BTreeMap<NetworkScope, Vec<LocalContainer>> {
         let mut detached: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for container in self.shared.local.borrow().containers().filter(|container| container.run.is_some()) {
+        for container in self.shared.local.borrow().containers().filter(|container| container.instance.is_some()) {
             let networks = container.spec(view).map(|(spec, service)| spec.networks_of(service)).unwrap_or_default();
             for network in
                 networks.into_iter().filter(|network| !container.addresses.contains_key(&network.scope.engine_name()))
@@ -103,8 +103,8 @@ impl Bridges {
             .find(|network| network.scope == subnet.scope)
             .map(|network| network.attachment)
             .unwrap_or_default();
-        let known: Option<Ipv4Addr> = attachment.ipv4_address.or(container.addresses.get(&name).copied().flatten());
-        let address = match known.filter(|address| subnet.cidr.contains(address) && *address != subnet.gateway()) {
+        let previous: Option<Ipv4Addr> = attachment.ipv4_address.or(container.addresses.get(&name).copied().flatten());
+        let address = match previous.filter(|address| subnet.cidr.contains(address) && *address != subnet.gateway()) {
             Some(address) => address,
             None => self.assignments.reserve(&view, Assignee::unique(&container.id), subnet, settings)?,
         };

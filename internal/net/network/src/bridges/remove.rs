@@ -9,7 +9,7 @@ use jaco_runtime::NetworkError;
 use jaco_state::commit;
 use jaco_types::{ClusterMeta, NetworkScope, Subnet, label};
 
-use super::{Bridges, needed, orphans, request};
+use super::{Bridges, needed_networks, orphans, request};
 use crate::error::BridgeError;
 
 impl Bridges {
@@ -45,14 +45,15 @@ impl Bridges {
     ) -> Result<(), NetworkError> {
         let store = &self.shared.options.store;
         let node = self.shared.options.node;
-        let _one_at_a_time = self.lock(name).await;
+        let _guard = self.lock(name).await;
         // Two networks can have the same Docker name at different times: `a_b/c` and `a/b_c`.
         let is_same_network =
             |needed: &NetworkScope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
         if self.in_use().contains(name) {
             return Ok(());
         }
-        let may_be_needed = needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_same_network));
+        let may_be_needed =
+            needed_networks(&store.view(), node).is_none_or(|needed| needed.keys().any(is_same_network));
         if may_be_needed {
             return Ok(());
         }
@@ -74,7 +75,7 @@ impl Bridges {
         if !self.uses_host_engine {
             return Ok(());
         }
-        let mut bridges = run_blocking(orphans::routed).await?;
+        let mut bridges = run_blocking(orphans::routed_bridges).await?;
         // A subnet is recorded before its bridge is created, so a fresh view includes networks that Docker does not
         // list yet.
         for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {

@@ -65,7 +65,7 @@ impl Request {
         query.metadata.checking_disabled = self.metadata.checking_disabled;
         query
             .add_query(Query::query(self.question.name.to_lowercase(), self.question.query_type))
-            .set_edns(self.own_edns());
+            .set_edns(self.server_edns());
         query
     }
 
@@ -74,7 +74,7 @@ impl Request {
         lower_case(&self.question.name)
     }
 
-    fn own_edns(&self) -> Edns {
+    fn server_edns(&self) -> Edns {
         let mut edns = Edns::new();
         edns.set_max_payload(MAX_DATAGRAM_BYTES)
             .set_dnssec_ok(self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok));
@@ -86,7 +86,7 @@ impl Request {
         let mut packet = Vec::with_capacity(512);
         let mut encoder = BinEncoder::new(&mut packet);
         encoder.set_max_size(self.max_response_bytes);
-        let edns = self.edns.is_some().then(|| self.own_edns());
+        let edns = self.edns.is_some().then(|| self.server_edns());
         match content {
             Content::Addresses(records) => {
                 let mut metadata = Metadata::new(0, MessageType::Response, OpCode::Query);
@@ -162,9 +162,9 @@ pub(crate) fn from_table<'a>(
 ) -> Option<Answer<'a>> {
     let Query { name: queried, query_type, .. } = &request.question;
     let text = request.name();
-    let below_domain =
+    let relative_name =
         text.strip_suffix(DOMAIN).and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_suffix('.') });
-    let name = below_domain.unwrap_or(&text);
+    let name = relative_name.unwrap_or(&text);
     let resolve = |name| client.resolve(name).map(|targets| rotated(targets, rotation));
     // Service names from other deployments are forwarded upstream. Otherwise, a service `github` in a deployment `com`
     // would shadow that domain.
@@ -174,20 +174,20 @@ pub(crate) fn from_table<'a>(
     };
     let is_in_deployment =
         |name: &str| is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
-    let is_ours = |name: &str| below_domain.is_some() || is_in_deployment(name);
-    let mut named = resolve(name);
+    let is_cluster_name = |name: &str| relative_name.is_some() || is_in_deployment(name);
+    let mut name_targets = resolve(name);
     if *query_type == RecordType::A
-        && let Some(targets) = named.take_if(|targets| !targets.is_empty())
+        && let Some(targets) = name_targets.take_if(|targets| !targets.is_empty())
     {
         let records = targets.iter().take(MAX_RECORDS).map(|target| AddressRecord::new(target.address, TTL));
         let content = Content::Addresses(records.collect());
         return Some(Answer { content, name: name.to_owned(), targets, is_miss: false });
     }
-    let (kind, records) = if named.is_some() {
+    let (kind, records) = if name_targets.is_some() {
         // The name exists, but has no record of this type.
         (*query_type, Some(Vec::new()))
     } else if let Some(address) =
-        reversed_address(name).filter(|address| table.inside.iter().any(|range| range.contains(address)))
+        reversed_address(name).filter(|address| table.cluster_ranges.iter().any(|range| range.contains(address)))
     {
         (
             RecordType::PTR,
@@ -198,11 +198,11 @@ pub(crate) fn from_table<'a>(
         )
     } else if let Some((port, protocol, service)) = parse_srv_name(name) {
         let targets = resolve(service);
-        if targets.is_none() && !is_ours(service) {
+        if targets.is_none() && !is_cluster_name(service) {
             return None;
         }
         (RecordType::SRV, targets.map(|targets| service_records(&targets, port, protocol)))
-    } else if is_ours(name) {
+    } else if is_cluster_name(name) {
         (*query_type, name.is_empty().then(Vec::new))
     } else {
         return None;
@@ -217,14 +217,19 @@ pub(crate) fn from_table<'a>(
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
-    let is_miss = named.as_ref().map_or_else(|| is_in_deployment(name), Vec::is_empty);
-    Some(Answer { content: Content::Other(answer), name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
+    let is_miss = name_targets.as_ref().map_or_else(|| is_in_deployment(name), Vec::is_empty);
+    Some(Answer {
+        content: Content::Other(answer),
+        name: name.to_owned(),
+        targets: name_targets.unwrap_or_default(),
+        is_miss,
+    })
 }
 
 /// Rotates each group of targets that have the same distance.
 fn rotated(mut targets: Vec<Target<'_>>, rotation: usize) -> Vec<Target<'_>> {
-    for equal in targets.chunk_by_mut(|a, b| a.distance == b.distance) {
-        equal.rotate_left(rotation % equal.len());
+    for group in targets.chunk_by_mut(|a, b| a.distance == b.distance) {
+        group.rotate_left(rotation % group.len());
     }
     targets
 }
@@ -254,19 +259,19 @@ fn reversed_address(name: &str) -> Option<Ipv4Addr> {
 fn parse_srv_name(name: &str) -> Option<(Option<u16>, Protocol, &str)> {
     let (port, rest) = name.strip_prefix('_')?.split_once("._")?;
     let (protocol, service) = rest.split_once('.')?;
-    let protocol = [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| known.as_str() == protocol)?;
+    let protocol = [Protocol::Tcp, Protocol::Udp].into_iter().find(|candidate| candidate.as_str() == protocol)?;
     Some((port.parse().ok(), protocol, service))
 }
 
 fn service_records(targets: &[Target<'_>], port: Option<u16>, protocol: Protocol) -> Vec<RData> {
     let records = targets.iter().flat_map(|target| {
-        let known = target
+        let candidate = target
             .service
             .ports
             .iter()
-            .filter(move |(known, _)| port.is_none() && *known == protocol)
+            .filter(move |(candidate, _)| port.is_none() && *candidate == protocol)
             .map(|(_, port)| *port);
-        known.chain(port).filter_map(|port| Some(RData::SRV(SRV::new(0, 1, port, dns_name(&target.full_name())?))))
+        candidate.chain(port).filter_map(|port| Some(RData::SRV(SRV::new(0, 1, port, dns_name(&target.full_name())?))))
     });
     records.take(MAX_RECORDS).collect()
 }

@@ -19,7 +19,7 @@ pub(super) type Key = (Vec<SocketAddr>, Vec<u8>);
 
 struct Entry {
     packet: Vec<u8>,
-    stored: Instant,
+    stored_at: Instant,
     ttl: Duration,
 }
 
@@ -35,21 +35,22 @@ impl Cache {
     /// Returns the cached response, with each record's TTL reduced to its remaining time.
     pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Message> {
         let entry = self.newer.get(key).or_else(|| self.older.get(key))?;
-        let age = Some(now.duration_since(entry.stored)).filter(|age| *age < entry.ttl)?;
-        let mut answer = Message::from_vec(&entry.packet).ok()?;
-        for record in answer.answers.iter_mut().chain(&mut answer.authorities).chain(&mut answer.additionals) {
+        let age = Some(now.duration_since(entry.stored_at)).filter(|age| *age < entry.ttl)?;
+        let mut response = Message::from_vec(&entry.packet).ok()?;
+        for record in response.answers.iter_mut().chain(&mut response.authorities).chain(&mut response.additionals) {
             record.decrement_ttl(age.as_secs() as u32);
         }
-        Some(answer)
+        Some(response)
     }
 
-    pub(super) fn put(&mut self, key: Key, answer: &Message, now: Instant) {
-        let ttls = answer.all_sections().map(|record| match &record.data {
+    pub(super) fn put(&mut self, key: Key, response: &Message, now: Instant) {
+        let ttls = response.all_sections().map(|record| match &record.data {
             RData::SOA(soa) => record.ttl.min(soa.minimum),
             _ => record.ttl,
         });
-        let is_final = matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
-        let Some((ttl, mut packet)) = ttls.min().filter(|ttl| is_final && *ttl > 0).zip(answer.to_vec().ok()) else {
+        let is_cacheable = matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let Some((ttl, mut packet)) = ttls.min().filter(|ttl| is_cacheable && *ttl > 0).zip(response.to_vec().ok())
+        else {
             return;
         };
         packet.shrink_to_fit();
@@ -58,6 +59,6 @@ impl Cache {
             self.newer_bytes = 0;
         }
         self.newer_bytes += ENTRY_OVERHEAD_BYTES + key.1.capacity() + packet.len();
-        self.newer.insert(key, Entry { packet, stored: now, ttl: Duration::from_secs(ttl.min(MAX_TTL).into()) });
+        self.newer.insert(key, Entry { packet, stored_at: now, ttl: Duration::from_secs(ttl.min(MAX_TTL).into()) });
     }
 }

@@ -35,37 +35,38 @@ impl Forwarder {
 
     /// Returns a client's upstream servers. A container with only internal networks must not use the node's servers,
     /// because its queries could exfiltrate data.
-    pub(super) fn upstreams(&self, client: &Client, inside: &[Ipv4Net]) -> Vec<SocketAddr> {
+    pub(super) fn upstreams(&self, client: &Client, cluster_ranges: &[Ipv4Net]) -> Vec<SocketAddr> {
         if !client.upstreams.is_empty() || !client.has_egress() {
             return client.upstreams.clone();
         }
         if !self.configured.is_empty() {
             return self.configured.clone();
         }
-        let is_outside =
-            |server: &IpAddr| ipv4(*server).is_none_or(|server| !inside.iter().any(|range| range.contains(&server)));
-        self.host().servers.into_iter().filter(is_outside).map(|server| (server, 53).into()).collect()
+        let is_external = |server: &IpAddr| {
+            ipv4(*server).is_none_or(|server| !cluster_ranges.iter().any(|range| range.contains(&server)))
+        };
+        self.host().servers.into_iter().filter(is_external).map(|server| (server, 53).into()).collect()
     }
 
     /// Returns a client's search domains.
-    pub(super) fn search(&self, client: &Client) -> Vec<String> {
+    pub(super) fn search_domains(&self, client: &Client) -> Vec<String> {
         if client.search.is_empty() { self.host().search } else { client.search.clone() }
     }
 
     fn host(&self) -> HostResolver {
-        let mut known = self.host_config.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, host)) = known.as_ref().filter(|(read, _)| read.elapsed() < RELOAD_INTERVAL) {
+        let mut cached = self.host_config.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, host)) = cached.as_ref().filter(|(read, _)| read.elapsed() < RELOAD_INTERVAL) {
             return host.clone();
         }
         let host = HostResolver::read();
-        let had_servers = known.as_ref().is_none_or(|(_, before)| !before.servers.is_empty());
+        let had_servers = cached.as_ref().is_none_or(|(_, previous)| !previous.servers.is_empty());
         if host.servers.is_empty() && had_servers && self.configured.is_empty() {
             tracing::warn!(
                 "containers cannot resolve external names: /etc/resolv.conf lists no usable nameserver; set \
                  dns.forwarders in jacod.yaml"
             );
         }
-        *known = Some((Instant::now(), host.clone()));
+        *cached = Some((Instant::now(), host.clone()));
         host
     }
 

@@ -30,14 +30,18 @@ pub(super) struct Queue<'a> {
     /// The first address of each muted subnet, and when it is unmuted.
     muted: BTreeMap<u32, Instant>,
     /// Before this time, a full queue is the backlog from a restart and not a flood.
-    mutes_from: Instant,
+    grace_period_end: Instant,
 }
 
 impl<'a> Queue<'a> {
     /// Replaces any filter that a previous daemon left on the socket.
     pub(super) fn new(socket: &'a UdpSocket) -> Self {
-        let queue =
-            Queue { socket, inbox: Inbox::new(), muted: BTreeMap::new(), mutes_from: Instant::now() + MUTE_PERIOD };
+        let queue = Queue {
+            socket,
+            inbox: Inbox::new(),
+            muted: BTreeMap::new(),
+            grace_period_end: Instant::now() + MUTE_PERIOD,
+        };
         queue.set_filter();
         queue
     }
@@ -52,7 +56,7 @@ impl<'a> Queue<'a> {
             bytes += batch.iter().map(|(_, packet)| packet.len() + OVERHEAD_BYTES).sum::<usize>();
             datagrams.extend(batch);
         }
-        if Instant::now() >= self.mutes_from {
+        if Instant::now() >= self.grace_period_end {
             self.muted.extend(busiest_subnet(&datagrams).map(|subnet| (subnet, Instant::now() + MUTE_PERIOD)));
             self.set_filter();
         }
@@ -70,15 +74,16 @@ impl<'a> Queue<'a> {
 
     /// Attaches a filter that drops oversized datagrams and those from muted subnets.
     fn set_filter(&self) {
-        let step = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
-        let drop_if = |test: u32, value| [SockFilter::new((BPF_JMP | test) as u16, 0, 1, value), step(BPF_RET, 0)];
+        let instruction = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
+        let drop_if =
+            |test: u32, value| [SockFilter::new((BPF_JMP | test) as u16, 0, 1, value), instruction(BPF_RET, 0)];
         let udp_header = 8;
         let source_address = (SKF_NET_OFF + 12).cast_unsigned();
-        let mut program = vec![step(BPF_LD | BPF_LEN, 0)];
+        let mut program = vec![instruction(BPF_LD | BPF_LEN, 0)];
         program.extend(drop_if(BPF_JGT, u32::from(MAX_DATAGRAM_BYTES) + udp_header));
-        program.extend([step(BPF_LD | BPF_ABS, source_address), step(BPF_ALU | BPF_AND, SUBNET_MASK)]);
+        program.extend([instruction(BPF_LD | BPF_ABS, source_address), instruction(BPF_ALU | BPF_AND, SUBNET_MASK)]);
         program.extend(self.muted.keys().flat_map(|subnet| drop_if(BPF_JEQ, *subnet)));
-        program.push(step(BPF_RET, u32::MAX));
+        program.push(instruction(BPF_RET, u32::MAX));
         if let Err(error) = SockRef::from(self.socket).attach_filter(&program) {
             tracing::debug!(%error, "cannot attach the DNS flood filter");
         }

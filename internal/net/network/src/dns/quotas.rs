@@ -20,7 +20,7 @@ pub(super) struct Quotas(Arc<Mutex<HashMap<Ipv4Net, usize>>>);
 pub(super) struct Permit(Arc<Mutex<HashMap<Ipv4Net, usize>>>, Ipv4Net);
 
 impl Quotas {
-    pub(super) fn take(&self, subnet: Ipv4Net) -> Option<Permit> {
+    pub(super) fn try_acquire(&self, subnet: Ipv4Net) -> Option<Permit> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let limit =
             if counts.values().sum::<usize>() < OVERLOAD_THRESHOLD { MAX_PER_NETWORK } else { RESERVED_PER_NETWORK };

@@ -27,12 +27,12 @@ impl HostResolver {
         HostResolver::of(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"))
     }
 
-    /// Parses the host's configuration. `behind_stub` is the file in which systemd-resolved lists its own upstream
+    /// Parses the host's configuration. `stub_upstreams` is the file in which systemd-resolved lists its own upstream
     /// servers. It is only a fallback, because only the stub resolves VPN names.
-    pub(super) fn of(text: &str, behind_stub: &str) -> Self {
-        let own = HostResolver::parse(text);
-        let behind_stub = HostResolver::parse(behind_stub);
-        if own.servers.is_empty() && !behind_stub.servers.is_empty() { behind_stub } else { own }
+    pub(super) fn of(text: &str, stub_upstreams: &str) -> Self {
+        let primary = HostResolver::parse(text);
+        let stub_upstreams = HostResolver::parse(stub_upstreams);
+        if primary.servers.is_empty() && !stub_upstreams.servers.is_empty() { stub_upstreams } else { primary }
     }
 
     fn parse(text: &str) -> Self {

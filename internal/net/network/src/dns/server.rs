@@ -51,7 +51,7 @@ impl DnsSockets {
     pub fn bind(port: u16) -> io::Result<Self> {
         let tcp = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
         let udp = std::net::UdpSocket::bind(tcp.local_addr()?)?;
-        let _optional = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, QUEUE_BYTES);
+        let _best_effort = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, QUEUE_BYTES);
         Ok(DnsSockets { udp, tcp })
     }
 
@@ -83,11 +83,11 @@ impl Resolver {
             let tcp = TcpListener::from_std(sockets.tcp)?;
             let (misses, queries, connections) = Default::default();
             let server = Arc::new(Server { udp, table, forwarder, tracker, misses, queries, connections });
-            let mut waiting = JoinSet::new();
+            let mut pending = JoinSet::new();
             stopped
-                .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut waiting), server.serve_tcp(tcp)) })
+                .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut pending), server.serve_tcp(tcp)) })
                 .await;
-            let _in_time = timeout(SHUTDOWN_TIMEOUT, async { while waiting.join_next().await.is_some() {} }).await;
+            let _elapsed = timeout(SHUTDOWN_TIMEOUT, async { while pending.join_next().await.is_some() {} }).await;
             io::Result::Ok(())
         };
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn(|| {
@@ -124,13 +124,13 @@ struct Server {
 }
 
 impl Server {
-    async fn serve_udp(self: &Arc<Self>, waiting: &mut JoinSet<()>) {
+    async fn serve_udp(self: &Arc<Self>, pending: &mut JoinSet<()>) {
         let mut queue = Queue::new(&self.udp);
         loop {
             for batch in queue.read().await.chunks(BATCH_SIZE) {
                 let mut replies = Vec::with_capacity(batch.len());
                 for (from, packet) in batch {
-                    replies.extend(self.handle_datagram(packet, (*from).into(), waiting).map(|reply| (*from, reply)));
+                    replies.extend(self.handle_datagram(packet, (*from).into(), pending).map(|reply| (*from, reply)));
                     // Yield, so that forwarded queries and TCP clients are served even if the queue never empties.
                     tokio::task::coop::consume_budget().await;
                 }
@@ -144,7 +144,7 @@ impl Server {
         self: &Arc<Self>,
         packet: &[u8],
         from: SocketAddr,
-        waiting: &mut JoinSet<()>,
+        pending: &mut JoinSet<()>,
     ) -> Option<Vec<u8>> {
         let table = self.table.borrow();
         let source = ipv4(from.ip())?;
@@ -158,10 +158,12 @@ impl Server {
         {
             return request.reply(answer);
         }
-        let Some(permit) = self.queries.take(subnet) else { return request.reply(Content::Other(answer::servfail())) };
-        while waiting.try_join_next().is_some() {}
+        let Some(permit) = self.queries.try_acquire(subnet) else {
+            return request.reply(Content::Other(answer::servfail()));
+        };
+        while pending.try_join_next().is_some() {}
         let server = Arc::clone(self);
-        waiting.spawn(async move {
+        pending.spawn(async move {
             let answer = server.resolve(source, &request).await;
             server.send(request.reply(answer), from);
             drop(permit);
@@ -171,7 +173,7 @@ impl Server {
 
     /// Drops a response that cannot be sent immediately; the client retries.
     fn send(&self, reply: Option<Vec<u8>>, to: SocketAddr) {
-        let _lost = reply.map(|reply| socket2::SockRef::from(&self.udp).send_to(&reply, &to.into()));
+        let _best_effort = reply.map(|reply| socket2::SockRef::from(&self.udp).send_to(&reply, &to.into()));
     }
 
     async fn serve_tcp(self: &Arc<Self>, listener: TcpListener) {
@@ -182,14 +184,14 @@ impl Server {
                 continue;
             };
             let Some(permit) =
-                self.table.borrow().client(*from.ip()).and_then(|(_, subnet)| self.connections.take(subnet))
+                self.table.borrow().client(*from.ip()).and_then(|(_, subnet)| self.connections.try_acquire(subnet))
             else {
                 continue;
             };
             while connections.try_join_next().is_some() {}
             let server = Arc::clone(self);
             connections.spawn(async move {
-                let _ended = server.serve_connection(stream, *from.ip()).await;
+                let _result = server.serve_connection(stream, *from.ip()).await;
                 drop(permit);
             });
         }
@@ -247,11 +249,19 @@ impl Server {
             }
             return answer;
         }
-        if self.misses().is_search_retry(source, &request.name(), &self.forwarder.search(client), Instant::now()) {
+        if self.misses().is_search_retry(
+            source,
+            &request.name(),
+            &self.forwarder.search_domains(client),
+            Instant::now(),
+        ) {
             return Content::Other(answer::nxdomain());
         }
-        let upstreams =
-            if client.may_forward_from(subnet) { self.forwarder.upstreams(client, &table.inside) } else { Vec::new() };
+        let upstreams = if client.may_forward_from(subnet) {
+            self.forwarder.upstreams(client, &table.cluster_ranges)
+        } else {
+            Vec::new()
+        };
         let is_foreign_service = table.all_services.contains(&request.name());
         drop(table);
         let mut answer = self.forwarder.resolve(upstreams, request).await;
@@ -259,12 +269,12 @@ impl Server {
         // yet, so the negative response must not be cached for long.
         let is_single_label = !request.name().is_empty() && !request.name().contains('.');
         if is_single_label && answer.answers.is_empty() {
-            let mut own = answer::nxdomain();
+            let mut negative = answer::nxdomain();
             // A host without an IPv6 address still exists.
             if answer.metadata.response_code == ResponseCode::NoError && request.question.query_type != RecordType::A {
-                own.metadata.response_code = ResponseCode::NoError;
+                negative.metadata.response_code = ResponseCode::NoError;
             }
-            return Content::Other(own);
+            return Content::Other(negative);
         }
         if is_foreign_service && answer.metadata.response_code == ResponseCode::ServFail {
             answer.metadata.response_code = ResponseCode::NXDomain;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use jaco_types::Protocol;
 
-use crate::local::Run;
+use crate::local::ContainerInstance;
 
 /// The domain under which cluster names also resolve.
 pub(crate) const DOMAIN: &str = "jaco.internal";
@@ -21,7 +21,7 @@ pub(crate) struct NameTable {
     /// `<service>.<deployment>` of every service in the cluster.
     pub(crate) all_services: HashSet<String>,
     /// All address ranges of the cluster. Reverse lookups for them are never forwarded.
-    pub(crate) inside: Vec<Ipv4Net>,
+    pub(crate) cluster_ranges: Vec<Ipv4Net>,
     /// The address blocks of the nodes whose replicas the leader has abandoned, and of the subset of those nodes that
     /// are lost. This node counts as abandoned only while its Docker daemon is unresponsive, and never as lost.
     pub(crate) abandoned: Vec<Ipv4Net>,
@@ -33,7 +33,7 @@ pub(crate) struct NameTable {
     /// The IDs of all containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<HashSet<String>>,
     /// The running containers.
-    pub(crate) running: Vec<(Run, Arc<Client>)>,
+    pub(crate) running: Vec<(ContainerInstance, Arc<Client>)>,
 }
 
 /// A container that sends DNS queries.
@@ -123,7 +123,7 @@ impl Target<'_> {
 }
 
 /// The replicas of one service that a name refers to, whether or not they have an address.
-struct Named<'a> {
+struct NameMatch<'a> {
     service: &'a Service,
     replicas: &'a [Replica],
     /// Whether the name refers to a single replica.
@@ -131,18 +131,18 @@ struct Named<'a> {
 }
 
 impl NameTable {
-    pub(crate) fn add_client(&mut self, client: Client, run: Option<Run>) {
+    pub(crate) fn add_client(&mut self, client: Client, instance: Option<ContainerInstance>) {
         let client = Arc::new(client);
-        self.running.extend(run.map(|run| (run, Arc::clone(&client))));
+        self.running.extend(instance.map(|instance| (instance, Arc::clone(&client))));
         self.by_address.extend(client.addresses.iter().map(|address| (*address, Arc::clone(&client))));
     }
 
     /// Returns the client with this source address and its subnet, or `None` for an unknown source.
     pub(crate) fn client(&self, source: Ipv4Addr) -> Option<(&Client, Ipv4Net)> {
-        let (_, (subnet, unknown)) = self.by_subnet.range(..=source).next_back()?;
+        let (_, (subnet, fallback)) = self.by_subnet.range(..=source).next_back()?;
         // Unrelated sandboxes share a bridge and cannot spoof their source address, so each has its own quota.
-        let own = if unknown.is_sandbox { source.into() } else { *subnet };
-        subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(unknown), own))
+        let own = if fallback.is_sandbox { source.into() } else { *subnet };
+        subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(fallback), own))
     }
 }
 
@@ -169,14 +169,14 @@ impl Zone {
     }
 
     /// Returns the replicas that a name refers to, for each service that has the name.
-    fn named(&self, name: &str) -> impl Iterator<Item = Named<'_>> + use<'_> {
+    fn matching(&self, name: &str) -> impl Iterator<Item = NameMatch<'_>> + use<'_> {
         self.names.get(name).into_iter().flatten().filter_map(|(service, replica)| {
             let service = self.services.get(*service)?;
             let replicas = match *replica {
-                Some(one) => service.replicas.get(one..=one)?,
+                Some(position) => service.replicas.get(position..=position)?,
                 None => &service.replicas[..],
             };
-            Some(Named { service, replicas, is_replica_name: replica.is_some() })
+            Some(NameMatch { service, replicas, is_replica_name: replica.is_some() })
         })
     }
 }
@@ -229,17 +229,19 @@ impl Client {
     }
 
     /// Returns the targets from the first zone that has any.
-    fn search(&self, name: &str, counts: impl Fn(&Service) -> bool) -> Option<Vec<Target<'_>>> {
+    fn search(&self, name: &str, filter: impl Fn(&Service) -> bool) -> Option<Vec<Target<'_>>> {
         let mut found = None;
         for zone in &self.zones {
             let own = self.addresses.iter().find(|address| zone.subnet.contains(*address));
-            for Named { service, replicas, is_replica_name } in zone.named(name).filter(|named| counts(named.service)) {
+            for NameMatch { service, replicas, is_replica_name } in
+                zone.matching(name).filter(|matching| filter(matching.service))
+            {
                 // Include starting replicas, or services whose health checks call each other would never become
                 // healthy.
-                let none_serves = replicas.iter().all(|replica| replica.serving.is_none());
+                let none_serving = replicas.iter().all(|replica| replica.serving.is_none());
                 let location = |replica: &Replica| match own {
                     Some(own) if replica.id == self.replica => Some((Distance::Own, *own)),
-                    Some(_) | None if none_serves => replica.starting,
+                    Some(_) | None if none_serving => replica.starting,
                     Some(_) | None => replica.serving,
                 };
                 let targets = replicas.iter().filter_map(|replica| target(service, replica, location(replica)));

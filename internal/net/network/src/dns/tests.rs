@@ -82,7 +82,7 @@ fn only_names_in_the_clients_own_networks_resolve() {
 #[test]
 fn sandbox_resolves_external_names_but_no_cluster_names() {
     let sandbox_subnets = ["10.242.0.0/22".parse().unwrap()].into();
-    let table = shop().world(&crate::local::Local { sandbox_subnets, ..Default::default() }).names;
+    let table = shop().world(&crate::local::LocalState { sandbox_subnets, ..Default::default() }).names;
     let (sandbox, subnet) = table.client([10, 242, 0, 7].into()).unwrap();
     assert!(sandbox.may_forward_from(subnet));
     let own_answer = |name, kind| {

@@ -24,8 +24,8 @@ pub(super) struct DelayedResponse {
 }
 
 impl DelayedResponse {
-    fn is_misrouted_by(&self, all: &HashMap<String, Redirects>) -> bool {
-        all.get(&self.container).is_some_and(|redirects| misroutes(redirects, &self.addresses))
+    fn is_misrouted_by(&self, by_container: &HashMap<String, Redirects>) -> bool {
+        by_container.get(&self.container).is_some_and(|redirects| misroutes(redirects, &self.addresses))
     }
 }
 
@@ -33,15 +33,15 @@ impl ResponseTracker {
     /// Records the addresses in a response. Returns `Some` if the response must be delayed.
     pub(super) fn record(&self, client: &Client, name: &str, targets: &[Target<'_>]) -> Option<DelayedResponse> {
         self.resolved.send_if_modified(|resolved| resolved.record(client, name, targets));
-        let all = self.redirects.borrow();
-        all.get(&client.container).filter(|redirects| !redirects.is_empty())?;
+        let by_container = self.redirects.borrow();
+        by_container.get(&client.container).filter(|redirects| !redirects.is_empty())?;
         let addresses = targets.iter().map(|target| target.address).collect();
         Some(DelayedResponse { container: client.container.clone(), addresses })
-            .filter(|delayed| delayed.is_misrouted_by(&all))
+            .filter(|delayed| delayed.is_misrouted_by(&by_container))
     }
 
     /// Waits until no redirect diverts the response's addresses from their replicas.
     pub(super) async fn wait_for_redirects(&self, delayed: DelayedResponse) {
-        drop(self.redirects.subscribe().wait_for(|all| !delayed.is_misrouted_by(all)).await);
+        drop(self.redirects.subscribe().wait_for(|by_container| !delayed.is_misrouted_by(by_container)).await);
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct Flow {
 
 impl Flow {
     fn read(flow: Received<'_>) -> Option<Self> {
-        let end = |direction, address, port| {
+        let endpoint = |direction, address, port| {
             let port = u16::from_be_bytes(flow.get(direction).get(TRANSPORT).get(port).array()?);
             Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
         };
@@ -46,8 +46,8 @@ impl Flow {
             return None;
         }
         Some(Flow {
-            original_dst: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?,
-            translated_dst: end(REPLY, SOURCE, SOURCE_PORT)?,
+            original_dst: endpoint(ORIGINAL, DESTINATION, DESTINATION_PORT)?,
+            translated_dst: endpoint(REPLY, SOURCE, SOURCE_PORT)?,
         })
     }
 }
@@ -91,10 +91,11 @@ pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) ->
     Ok(())
 }
 
-/// Deletes the UDP flows to replicas that no longer serve their published port. `before` is `None` if the previous
+/// Deletes the UDP flows to replicas that no longer serve their published port. `previous` is `None` if the previous
 /// policy is unknown.
-pub(super) fn delete_stale_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
-    let had_no_udp_port = before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp));
+pub(super) fn delete_stale_udp_flows(socket: &Socket, previous: Option<&Policy>, policy: &Policy) -> io::Result<()> {
+    let had_no_udp_port =
+        previous.is_some_and(|previous| previous.ports.iter().all(|port| port.protocol != Protocol::Udp));
     if had_no_udp_port {
         return Ok(());
     }
@@ -104,7 +105,7 @@ pub(super) fn delete_stale_udp_flows(socket: &Socket, before: Option<&Policy>, p
 fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
     let Flow { original_dst, translated_dst } = flow;
     let is_translated = original_dst.ip() != translated_dst.ip();
-    let is_to_container = policy.inside.iter().any(|range| range.contains(translated_dst.ip()));
+    let is_to_container = policy.cluster_ranges.iter().any(|range| range.contains(translated_dst.ip()));
     let mut ports =
         policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, original_dst.port()));
     let is_still_served = ports.any(|port| port.targets.contains(translated_dst));
@@ -119,7 +120,8 @@ mod tests {
     #[test]
     fn udp_flow_is_stale_only_if_its_replica_no_longer_serves_the_port() {
         let port = KernelPort { protocol: Protocol::Udp, port: 9000, targets: vec!["10.244.0.2:80".parse().unwrap()] };
-        let policy = Policy { inside: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
+        let policy =
+            Policy { cluster_ranges: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
         for (original_dst, translated_dst, is_stale) in [
             ("192.0.2.1:9000", "10.244.0.2:80", false),
             ("192.0.2.1:9000", "10.244.0.3:80", true),

@@ -127,11 +127,11 @@ impl ContainerRules {
     fn is_stale(&self, flow: &Flow) -> bool {
         let original_dst = *flow.original_dst.ip();
         let translated_dst = *flow.translated_dst.ip();
-        let is_inside = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
+        let is_in_cluster = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
         match self.redirects.get(&original_dst) {
             Some(redirect) => *redirect != Redirect::To(translated_dst),
             None => {
-                let was_redirected = original_dst != translated_dst && is_inside(translated_dst);
+                let was_redirected = original_dst != translated_dst && is_in_cluster(translated_dst);
                 let is_query = original_dst == DOCKER_DNS;
                 was_redirected && !is_query
             }

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, Subnet};
 
-use crate::interfaces::{BRIDGE_PREFIX, MESH, OUR_PREFIX, SANDBOX_PREFIX, sandbox_bridge};
+use crate::interfaces::{BRIDGE_PREFIX, INTERFACE_PREFIX, MESH, SANDBOX_PREFIX, sandbox_bridge};
 use crate::netlink::{Attribute, big_endian, bytes, nested, text};
 
 /// Two 16-byte registers. A lookup of a pair reads from the first into the second.
@@ -44,7 +44,7 @@ pub(super) enum Interface {
     Mesh,
     AnyBridge,
     /// The mesh or a bridge.
-    AnyOfOurs,
+    AnyJaco,
     /// Any sandbox bridge.
     Sandboxes,
     /// The sandbox bridge for the egress policy with this key.
@@ -87,7 +87,7 @@ pub(super) enum Match {
     /// `fib daddr type local`
     ToThisHost,
     /// `fib saddr . iif oif missing`
-    NoRouteBack,
+    NoReversePath,
     /// `ct state established,related`
     Established,
     /// `ct status ! confirmed`. Matches only the first packet of a flow, whereas `ct state new` matches every packet
@@ -98,9 +98,9 @@ pub(super) enum Match {
     /// `numgen random mod 3 0`
     OneIn(i32),
     /// `add @set { ip saddr ct count over 2000 }`
-    SourceHasOver { set: &'static str, connections: i32 },
+    SourceConnectionsOver { set: &'static str, connections: i32 },
     /// `add @set { ip saddr limit rate over 100/second burst 1000 packets }`
-    SourceIsFasterThan { set: &'static str, per_second: u64, burst: i32 },
+    SourceRateOver { set: &'static str, per_second: u64, burst: i32 },
 }
 
 #[derive(Clone, Copy)]
@@ -132,7 +132,7 @@ impl Rule {
 impl Match {
     fn expressions(self) -> Vec<Attribute> {
         let family = |family: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([family as u8])];
-        let of_ipv4 = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
+        let ipv4_only = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
         // Load four bytes to match the mask size: the header length, the flags and the window.
         let without_flag = |flag: u8| {
             vec![
@@ -148,14 +148,16 @@ impl Match {
             Match::InterfacePairIn(set) => vec![Side::In.load(FIRST), Side::Out.load(SECOND), lookup(set)],
             Match::SubnetIn(side, address, set) => {
                 let netmask = u32::MAX << (32 - Subnet::PREFIX);
-                of_ipv4(&[side.load(FIRST), address.load(SECOND), mask(SECOND, netmask.to_be_bytes()), lookup(set)])
+                ipv4_only(&[side.load(FIRST), address.load(SECOND), mask(SECOND, netmask.to_be_bytes()), lookup(set)])
             }
-            Match::InSet(address, set) => of_ipv4(&[address.load(FIRST), lookup(set)]),
-            Match::InRange(address, range) => {
-                of_ipv4(&[address.load(FIRST), mask(FIRST, range.netmask().octets()), equals(range.network().octets())])
-            }
+            Match::InSet(address, set) => ipv4_only(&[address.load(FIRST), lookup(set)]),
+            Match::InRange(address, range) => ipv4_only(&[
+                address.load(FIRST),
+                mask(FIRST, range.netmask().octets()),
+                equals(range.network().octets()),
+            ]),
             Match::Ipv6 => family(libc::NFPROTO_IPV6),
-            Match::ToPort(protocol, port) => of_ipv4(&[
+            Match::ToPort(protocol, port) => ipv4_only(&[
                 meta(libc::NFT_META_L4PROTO, FIRST),
                 equals([protocol_number(protocol)]),
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
@@ -172,7 +174,7 @@ impl Match {
                     equals(u32::from(libc::RTN_LOCAL).to_ne_bytes()),
                 ]
             }
-            Match::NoRouteBack => {
+            Match::NoReversePath => {
                 let interface = 1;
                 let of_source = 1;
                 let by_input_interface = 8;
@@ -188,15 +190,15 @@ impl Match {
             }
             Match::Translated => connection_has(libc::NFT_CT_STATUS, DESTINATION_NAT),
             Match::OneIn(count) => vec![numbers("numgen", [FIRST, count, libc::NFT_NG_RANDOM]), equals([0; 4])],
-            Match::SourceHasOver { set, connections } => {
+            Match::SourceConnectionsOver { set, connections } => {
                 let limit = [big_endian(1, connections), big_endian(2, OVER)];
-                of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "connlimit", limit)])
+                ipv4_only(&[Address::Source.load(FIRST), dynset(set, "connlimit", limit)])
             }
-            Match::SourceIsFasterThan { set, per_second, burst } => {
+            Match::SourceRateOver { set, per_second, burst } => {
                 let rate = bytes(1, per_second.to_be_bytes());
                 let unit = bytes(2, 1_u64.to_be_bytes());
                 let limit = [rate, unit, big_endian(3, burst), big_endian(5, OVER)];
-                of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "limit", limit)])
+                ipv4_only(&[Address::Source.load(FIRST), dynset(set, "limit", limit)])
             }
         }
     }
@@ -258,7 +260,7 @@ impl Interface {
             Interface::Loopback => interface_key("lo"),
             Interface::Mesh => interface_key(MESH),
             Interface::AnyBridge => BRIDGE_PREFIX.into(),
-            Interface::AnyOfOurs => OUR_PREFIX.into(),
+            Interface::AnyJaco => INTERFACE_PREFIX.into(),
             Interface::Sandboxes => SANDBOX_PREFIX.into(),
             Interface::SandboxesWith(key) => interface_key(&sandbox_bridge(key)),
         }
@@ -328,7 +330,7 @@ fn lookup(set: &str) -> Attribute {
 
 /// Builds a `dynset` expression, which evaluates a stateful expression (a meter) for the key in the first register. A
 /// new key is added to the set.
-fn for_each_key(set: &str, name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
+fn dynset(set: &str, name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
     let stateful = nested(7, [text(1, name), nested(2, attributes)]);
     expression("dynset", [text(1, set), big_endian(3, libc::NFT_DYNSET_OP_ADD), big_endian(4, FIRST), stateful])
 }

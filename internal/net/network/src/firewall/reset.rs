@@ -26,19 +26,19 @@ struct Connection {
 }
 
 /// Returns the open connections to the selected addresses, in the calling thread's network namespace.
-fn connections(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connection>> {
+fn connections(is_selected: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connection>> {
     let sockets = tcp_sockets::list()?.into_iter();
     let open = sockets.filter(|socket| [State::Established, State::HalfClosed].contains(&socket.state));
     let ends = open.filter_map(|socket| {
         Some(Connection { local: SocketAddrV4::new(socket.address?, socket.port), remote: socket.remote? })
     });
-    Ok(ends.filter(|connection| is_chosen(connection.remote.ip())).collect())
+    Ok(ends.filter(|connection| is_selected(connection.remote.ip())).collect())
 }
 
 /// Sends a SYN, spoofed from its peer, to each socket that is connected to a selected address. Blocks for less than a
 /// second.
-pub(super) fn trigger_challenge_acks(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
-    let connections = connections(is_chosen)?;
+pub(super) fn trigger_challenge_acks(is_selected: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
+    let connections = connections(is_selected)?;
     if connections.is_empty() {
         return Ok(());
     }
@@ -60,10 +60,10 @@ fn stray_syn(Connection { local, remote }: &Connection) -> Vec<u8> {
     const TCP: u8 = libc::IPPROTO_TCP as u8;
     let addresses = [remote.ip().octets(), local.ip().octets()].concat();
     let ports = [remote.port().to_be_bytes(), local.port().to_be_bytes()].concat();
-    let (sequence_numbers, five_words, window) = ([0; 8], 5 << 4, [0; 2]);
-    let head = [&ports[..], &sequence_numbers, &[five_words, SYN_AND_FIN], &window].concat();
-    let summed = [&addresses[..], &[0, TCP, 0, 20], &head].concat();
-    let sum: u32 = summed.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
+    let (sequence_numbers, data_offset, window) = ([0; 8], 5 << 4, [0; 2]);
+    let head = [&ports[..], &sequence_numbers, &[data_offset, SYN_AND_FIN], &window].concat();
+    let checksum_input = [&addresses[..], &[0, TCP, 0, 20], &head].concat();
+    let sum: u32 = checksum_input.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
     let checksum = !((sum % 0xffff) as u16);
     [&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], &addresses[..], &head, &checksum.to_be_bytes(), &[0; 2]].concat()
 }

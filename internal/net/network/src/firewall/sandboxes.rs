@@ -11,15 +11,15 @@ use jaco_types::{Egress, Protocol};
 
 use super::expressions::Action::{Accept, DnatToPort, Drop};
 use super::expressions::Address::Destination;
-use super::expressions::Interface::{self, AnyOfOurs, Sandboxes, SandboxesWith};
+use super::expressions::Interface::{self, AnyJaco, Sandboxes, SandboxesWith};
 use super::expressions::Match::{
-    FirstPacket, InRange, InSet, Is, SourceHasOver, SourceIsFasterThan, ToPort, ToThisHost, Translated,
+    FirstPacket, InRange, InSet, Is, SourceConnectionsOver, SourceRateOver, ToPort, ToThisHost, Translated,
 };
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, rule};
 
 /// The set of addresses that no egress policy can allow.
-pub(super) const CLOSED: &str = "closed_to_sandboxes";
+pub(super) const BLOCKED: &str = "closed_to_sandboxes";
 /// The set of private ranges. They are blocked unless an egress policy explicitly allows a range within them.
 pub(super) const PRIVATE: &str = "private";
 
@@ -72,10 +72,10 @@ pub struct SandboxPolicy {
 impl SandboxPolicy {
     /// Returns the ranges that are always blocked, sorted and without overlaps. `cluster_ranges` are the cluster's
     /// container address ranges.
-    pub(super) fn closed(&self, inside: &[Ipv4Net]) -> Vec<Ipv4Net> {
+    pub(super) fn blocked_ranges(&self, cluster_ranges: &[Ipv4Net]) -> Vec<Ipv4Net> {
         let nodes = self.nodes.iter().copied().map(Ipv4Net::from);
         // The library's aggregation would fail on the last IPv4 address, which the special ranges include.
-        let mut all = Vec::from_iter(nodes.chain(inside.iter().copied()).chain(SPECIAL_RANGES));
+        let mut all = Vec::from_iter(nodes.chain(cluster_ranges.iter().copied()).chain(SPECIAL_RANGES));
         all.sort_by_key(|range| (range.network(), range.prefix_len()));
         all.dedup_by(|later, earlier| earlier.contains(&*later));
         all
@@ -108,7 +108,7 @@ impl SandboxPolicy {
 
     /// Returns the rules for forwarded packets.
     pub(super) fn forward(&self) -> Vec<Rule> {
-        let listed = |is_private: bool| {
+        let allow_ranges = |is_private: bool| {
             self.egresses.iter().flat_map(move |egress| {
                 let ranges = egress.ranges.iter();
                 let ranges =
@@ -118,13 +118,13 @@ impl SandboxPolicy {
             })
         };
         let mut rules = vec![
-            rule(&[Is(Out, AnyOfOurs)], Drop, "to a sandbox, a deployment or the mesh"),
-            rule(&[InSet(Destination, CLOSED)], Drop, "to the cluster, or to a special address"),
+            rule(&[Is(Out, AnyJaco)], Drop, "to a sandbox, a deployment or the mesh"),
+            rule(&[InSet(Destination, BLOCKED)], Drop, "to the cluster, or to a special address"),
             rule(&[Translated], Drop, "to a port that the engine publishes"),
         ];
-        rules.extend(listed(true));
+        rules.extend(allow_ranges(true));
         rules.push(rule(&[InSet(Destination, PRIVATE)], Drop, "to a private address"));
-        rules.extend(listed(false));
+        rules.extend(allow_ranges(false));
         let with_internet = self.egresses.iter().filter(|egress| egress.internet);
         rules.extend(with_internet.map(|egress| rule(&[Is(In, SandboxesWith(egress.key()))], Accept, "the internet")));
         rules.push(rule(&[], Drop, "beyond its egress"));
@@ -134,8 +134,8 @@ impl SandboxPolicy {
 
 /// Returns the rules that prevent a sandbox from filling the node's conntrack table.
 pub(super) fn limits() -> Vec<Rule> {
-    let is_too_fast = SourceIsFasterThan { set: RATE_METER, per_second: MAX_NEW_PER_SECOND, burst: MAX_NEW_BURST };
-    let has_too_many = SourceHasOver { set: CONNECTIONS_METER, connections: MAX_CONNECTIONS };
+    let is_too_fast = SourceRateOver { set: RATE_METER, per_second: MAX_NEW_PER_SECOND, burst: MAX_NEW_BURST };
+    let has_too_many = SourceConnectionsOver { set: CONNECTIONS_METER, connections: MAX_CONNECTIONS };
     vec![
         rule(&[Is(In, Sandboxes), FirstPacket, is_too_fast], Drop, "a sandbox opens connections too fast"),
         rule(&[Is(In, Sandboxes), FirstPacket, has_too_many], Drop, "a sandbox has too many connections"),

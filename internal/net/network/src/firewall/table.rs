@@ -11,14 +11,14 @@ use jaco_types::{Protocol, rule};
 
 use super::expressions::Action::{Accept, Count, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade, ResetTcp};
 use super::expressions::Address::{Destination, Source};
-use super::expressions::Interface::{AnyBridge, AnyOfOurs, Loopback, Mesh, Sandboxes};
+use super::expressions::Interface::{AnyBridge, AnyJaco, Loopback, Mesh, Sandboxes};
 use super::expressions::Match::*;
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, interface_key, rule};
 use super::sandboxes::{self, SandboxPolicy};
 
 /// All address ranges of the cluster.
-const INSIDE: &str = "inside";
+const CLUSTER_RANGES: &str = "inside";
 /// Each bridge on this node, paired with each subnet of its network on other nodes.
 const SCOPE: &str = "scope";
 /// Each bridge on this node, paired with itself.
@@ -39,7 +39,7 @@ const TAILSCALE_PORT: u16 = 41641;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
     /// All address ranges of the cluster: the pool, the mesh range and static subnets. Sorted and without overlaps.
-    pub inside: Vec<Ipv4Net>,
+    pub cluster_ranges: Vec<Ipv4Net>,
     /// The range of the nodes' mesh addresses.
     pub mesh: Ipv4Net,
     /// The port on which the resolver listens.
@@ -53,7 +53,7 @@ pub struct Policy {
     /// Whether untracked connections from the mesh are reset. Shortly after a boot, such a connection's container is
     /// gone, and nothing else would notify the client. Later, the connection may just have been idle for longer than
     /// the conntrack timeout.
-    pub resets_unknown: bool,
+    pub resets_untracked: bool,
 }
 
 /// A bridge on this node.
@@ -146,7 +146,7 @@ impl Policy {
             base("prerouting", "filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW, prerouting()),
             base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),
             base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, forward()),
-            Chain { name: "to_inside", hook: None, rules: self.to_inside() },
+            Chain { name: "to_inside", hook: None, rules: self.to_cluster() },
             Chain { name: "from_sandbox", hook: None, rules: self.sandboxes.forward() },
             base("dstnat", "nat", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST, self.destination_nat()),
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
@@ -161,8 +161,8 @@ impl Policy {
             chains.push(chain(query_chain, libc::NF_INET_LOCAL_IN, vec![queries]));
         }
         let mut sets = bridge_sets(&self.bridges);
-        sets.push(ranges(INSIDE, &self.inside));
-        sets.push(ranges(sandboxes::CLOSED, &self.sandboxes.closed(&self.inside)));
+        sets.push(ranges(CLUSTER_RANGES, &self.cluster_ranges));
+        sets.push(ranges(sandboxes::BLOCKED, &self.sandboxes.blocked_ranges(&self.cluster_ranges)));
         sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
         if self.sandboxes.limits_connections {
             // At this priority, a packet has its conntrack entry, which is added to the kernel's table only if the
@@ -180,17 +180,18 @@ impl Policy {
     }
 
     /// Returns the set elements to remove and add, or `None` if the two policies' tables also differ in other ways.
-    pub(super) fn changed_elements(&self, before: &Policy) -> Option<ElementChanges> {
-        let Policy { inside, mesh, dns_port, ports, sandboxes, resets_unknown, bridges: _ } = before;
-        let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes, &self.resets_unknown);
-        if (inside, mesh, dns_port, ports, sandboxes, resets_unknown) != own {
+    pub(super) fn changed_elements(&self, previous: &Policy) -> Option<ElementChanges> {
+        let Policy { cluster_ranges, mesh, dns_port, ports, sandboxes, resets_untracked, bridges: _ } = previous;
+        let current =
+            (&self.cluster_ranges, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes, &self.resets_untracked);
+        if (cluster_ranges, mesh, dns_port, ports, sandboxes, resets_untracked) != current {
             return None;
         }
         let only_in = |a: &Policy, b: &Policy| {
             bridge_sets(a.bridges.iter().filter(|(name, bridge)| b.bridges.get(*name) != Some(bridge)))
         };
-        let mut removed = only_in(before, self);
-        let mut added = only_in(self, before);
+        let mut removed = only_in(previous, self);
+        let mut added = only_in(self, previous);
         // An element that a changed bridge keeps is neither removed nor added.
         for (removed, added) in removed.iter_mut().zip(&mut added) {
             removed.elements.retain(|element, _| added.elements.remove(element).is_none());
@@ -201,7 +202,11 @@ impl Policy {
     fn input(&self) -> Vec<Rule> {
         let mut rules = vec![
             rule(&[Is(In, Loopback)], Accept, "the host itself"),
-            rule(&[IsNot(In, AnyOfOurs), InSet(Destination, INSIDE)], Drop, "a gateway or mesh address, from outside"),
+            rule(
+                &[IsNot(In, AnyJaco), InSet(Destination, CLUSTER_RANGES)],
+                Drop,
+                "a gateway or mesh address, from outside",
+            ),
             // Both sides send at once, so one of the two packets counts as established.
             rule(&[Is(In, Mesh), InRange(Source, self.mesh), ToPort(Protocol::Udp, TAILSCALE_PORT)], Drop, "Tailscale"),
             rule(&[Established], Accept, "answers to the host"),
@@ -220,12 +225,12 @@ impl Policy {
 
     /// Returns the rules for packets to the cluster's ranges. They check every packet between containers; otherwise, an
     /// old connection would stay open after its subnet is reassigned to another network.
-    fn to_inside(&self) -> Vec<Rule> {
-        let unknown =
+    fn to_cluster(&self) -> Vec<Rule> {
+        let reset_untracked =
             rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");
-        let mut rules = Vec::from_iter(self.resets_unknown.then_some(unknown));
+        let mut rules = Vec::from_iter(self.resets_untracked.then_some(reset_untracked));
         rules.extend([
-            rule(&[IsNot(Out, AnyOfOurs)], Drop, "no tunnel: never in clear"),
+            rule(&[IsNot(Out, AnyJaco)], Drop, "no tunnel: never in clear"),
             rule(&[Is(Out, Mesh), SubnetIn(In, Destination, SCOPE)], Accept, rule::OTHER_NODE),
             rule(&[Is(In, Mesh), SubnetIn(Out, Source, SCOPE)], Accept, "from the same scope on another node"),
             rule(
@@ -234,19 +239,19 @@ impl Policy {
                 "the ingress of another node",
             ),
             rule(&[InRange(Destination, self.mesh), Established], Accept, "answers to another node"),
-            rule(&[IsNot(In, AnyOfOurs), Established], Accept, "answers from outside"),
-            rule(&[IsNot(In, AnyOfOurs), Is(Out, AnyBridge), Translated], Accept, "published ports"),
-            rule(&[], Drop, rule::OTHER_SCOPE),
+            rule(&[IsNot(In, AnyJaco), Established], Accept, "answers from outside"),
+            rule(&[IsNot(In, AnyJaco), Is(Out, AnyBridge), Translated], Accept, "published ports"),
+            rule(&[], Drop, rule::OTHER_NETWORK),
         ]);
         rules
     }
 
     fn destination_nat(&self) -> Vec<Rule> {
         let to_resolver = |protocol| {
-            let to_gateway = [Is(In, AnyBridge), ToPort(protocol, 53), InSet(Destination, INSIDE), ToThisHost];
+            let to_gateway = [Is(In, AnyBridge), ToPort(protocol, 53), InSet(Destination, CLUSTER_RANGES), ToThisHost];
             rule(&to_gateway, DnatToPort(self.dns_port), "the resolver at each gateway")
         };
-        let ports = rule(&[IsNot(In, AnyOfOurs), ToThisHost], Jump("ports"), "containers use the listener");
+        let ports = rule(&[IsNot(In, AnyJaco), ToThisHost], Jump("ports"), "containers use the listener");
         let sandbox_rules = self.sandboxes.destination_nat(self.dns_port);
         [to_resolver(Protocol::Udp), to_resolver(Protocol::Tcp)]
             .into_iter()
@@ -258,10 +263,10 @@ impl Policy {
 
 fn prerouting() -> Vec<Rule> {
     vec![
-        rule(&[Is(In, AnyOfOurs), Ipv6], Drop, "containers have IPv4 only"),
-        rule(&[Is(In, AnyBridge), NoRouteBack], Drop, "a source that a container has forged"),
+        rule(&[Is(In, AnyJaco), Ipv6], Drop, "containers have IPv4 only"),
+        rule(&[Is(In, AnyBridge), NoReversePath], Drop, "a source that a container has forged"),
         rule(
-            &[IsNot(In, AnyOfOurs), IsNot(In, Loopback), InSet(Source, INSIDE)],
+            &[IsNot(In, AnyJaco), IsNot(In, Loopback), InSet(Source, CLUSTER_RANGES)],
             Drop,
             "an inside source from outside",
         ),
@@ -271,10 +276,10 @@ fn prerouting() -> Vec<Rule> {
 fn forward() -> Vec<Rule> {
     vec![
         rule(&[Is(In, Sandboxes)], Jump("from_sandbox"), "from a sandbox"),
-        rule(&[Is(Out, Sandboxes), IsNot(In, AnyOfOurs), Established], Accept, "answers to a sandbox"),
+        rule(&[Is(Out, Sandboxes), IsNot(In, AnyJaco), Established], Accept, "answers to a sandbox"),
         rule(&[InterfacePairIn(SAME_BRIDGE)], Accept, rule::SAME_NODE),
-        rule(&[InSet(Destination, INSIDE)], Jump("to_inside"), "to an address of the cluster"),
-        rule(&[Is(Out, AnyOfOurs)], Drop, "to a bridge that the cluster does not know"),
+        rule(&[InSet(Destination, CLUSTER_RANGES)], Jump("to_inside"), "to an address of the cluster"),
+        rule(&[Is(Out, AnyJaco)], Drop, "to a bridge that the cluster does not know"),
         rule(&[SubnetIn(In, Destination, SCOPE)], Drop, "a route of the host hides the subnet: never in clear"),
         rule(&[Is(In, Mesh)], Drop, "the mesh is no way out"),
         rule(&[InterfaceIn(INTERNAL), Established], Accept, "answers to published ports"),
@@ -284,8 +289,8 @@ fn forward() -> Vec<Rule> {
 
 fn source_nat() -> Vec<Rule> {
     vec![
-        rule(&[Is(Out, Mesh), InSet(Source, INSIDE)], KeepSource, "keeps the engine from masquerading"),
-        rule(&[IsNot(Out, AnyOfOurs), IsNot(Out, Loopback), InSet(Source, INSIDE)], Masquerade, "the way out"),
+        rule(&[Is(Out, Mesh), InSet(Source, CLUSTER_RANGES)], KeepSource, "keeps the engine from masquerading"),
+        rule(&[IsNot(Out, AnyJaco), IsNot(Out, Loopback), InSet(Source, CLUSTER_RANGES)], Masquerade, "the way out"),
     ]
 }
 
@@ -293,8 +298,8 @@ fn source_nat() -> Vec<Rule> {
 /// match.
 fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
     port.targets.iter().enumerate().map(|(position, target)| {
-        let left = i32::try_from(port.targets.len() - position).unwrap_or(1);
-        let matches = [ToPort(port.protocol, port.port)].into_iter().chain((left > 1).then_some(OneIn(left)));
+        let remaining = i32::try_from(port.targets.len() - position).unwrap_or(1);
+        let matches = [ToPort(port.protocol, port.port)].into_iter().chain((remaining > 1).then_some(OneIn(remaining)));
         Rule { matches: matches.collect(), action: Dnat(*target), comment: "keep_client_address" }
     })
 }

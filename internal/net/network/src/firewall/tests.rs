@@ -18,9 +18,9 @@ fn policy(scopes: u32) -> Policy {
     };
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
-        resets_unknown: false,
+        resets_untracked: false,
         sandboxes: Default::default(),
-        inside: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
+        cluster_ranges: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
         mesh: "10.16.0.0/16".parse().unwrap(),
         dns_port: 653,
         bridges: (0..scopes).map(bridge).collect(),
@@ -98,7 +98,7 @@ fn probed_connection_to_a_missing_container_is_reset_after_a_boot() {
     node.shell("ip address delete 10.9.0.2/32 dev lo; echo 0 >/proc/sys/net/ipv4/tcp_early_demux");
     let mut firewall = node.inside(Firewall::open).unwrap();
     assert!(firewall.is_after_boot());
-    firewall.apply(Policy { resets_unknown: true, ..policy(2) }).unwrap();
+    firewall.apply(Policy { resets_untracked: true, ..policy(2) }).unwrap();
     assert!(!firewall.is_after_boot());
     peer.inside(|| reset::trigger_challenge_acks(|_| true)).unwrap();
     assert_eq!(idle.take_error().unwrap().map(|error| error.kind()), Some(io::ErrorKind::ConnectionReset));
@@ -295,7 +295,7 @@ fn only_bridge_changes_yield_an_element_diff() {
     for other in [
         Policy { dns_port: 1, ..policy(2) },
         Policy { ports: Vec::new(), ..policy(2) },
-        Policy { inside: Vec::new(), ..policy(2) },
+        Policy { cluster_ranges: Vec::new(), ..policy(2) },
         Policy { mesh: Default::default(), ..policy(2) },
         Policy { sandboxes: SandboxPolicy { limits_connections: true, ..Default::default() }, ..policy(2) },
     ] {

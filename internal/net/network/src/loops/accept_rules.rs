@@ -140,7 +140,7 @@ mod tests {
         node.engine.state().uses_nftables = true;
         assert_eq!(failure(pass.finish_pass(Some(helper_error())).await), None);
         assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
-        node.engine.go_down(false);
+        node.engine.shut_down(false);
         assert_eq!(failure(pass.finish_pass(Some(helper_error())).await).as_deref(), Some(HELPER_FAILED));
     }
 

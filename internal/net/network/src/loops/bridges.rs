@@ -11,7 +11,7 @@ use jaco_types::{MeshPeer, NetworkScope, NetworkSpec, Subnet};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 
-use crate::bridges::{Bridges, needed};
+use crate::bridges::{Bridges, needed_networks};
 use crate::error::LoopError;
 use crate::shared::Shared;
 
@@ -32,15 +32,15 @@ struct Inputs {
 pub(super) struct Pass {
     shared: Arc<Shared>,
     bridges: Arc<Bridges>,
-    tick: Duration,
+    resync_interval: Duration,
     caught_up: bool,
     /// The last successful repair.
     repaired: Option<(Inputs, Instant)>,
 }
 
 impl Pass {
-    pub(super) fn new(shared: Arc<Shared>, bridges: Arc<Bridges>, tick: Duration) -> Self {
-        Pass { shared, bridges, tick, caught_up: false, repaired: None }
+    pub(super) fn new(shared: Arc<Shared>, bridges: Arc<Bridges>, resync_interval: Duration) -> Self {
+        Pass { shared, bridges, resync_interval, caught_up: false, repaired: None }
     }
 
     async fn repair(&mut self) -> Result<(), NetworkError> {
@@ -56,14 +56,18 @@ impl Pass {
         let view = store.view();
         let Some(cluster) = view.cluster() else { return Ok(()) };
         let inputs = Inputs {
-            needed: needed(&view, node),
+            needed: needed_networks(&view, node),
             subnets: view.on_node::<Subnet>(node).cloned().collect(),
             in_use: self.bridges.in_use(),
             detached: self.bridges.detached(&view).into_keys().collect(),
             host_routes: view.list::<MeshPeer>().flat_map(|peer| peer.host_routes.iter().copied()).collect(),
             has_mesh: cluster.has_mesh(),
         };
-        if self.repaired.as_ref().is_none_or(|(known, at)| *known != inputs || at.elapsed() >= self.tick) {
+        if self
+            .repaired
+            .as_ref()
+            .is_none_or(|(previous, at)| *previous != inputs || at.elapsed() >= self.resync_interval)
+        {
             self.repaired = None;
             self.bridges.repair_all(&view, cluster).await?;
             self.repaired = Some((inputs, Instant::now()));
@@ -71,8 +75,8 @@ impl Pass {
         Ok(())
     }
 
-    fn finish_pass(&self, ended: Result<Result<(), NetworkError>, Elapsed>) -> Result<(), LoopError> {
-        match ended {
+    fn finish_pass(&self, outcome: Result<Result<(), NetworkError>, Elapsed>) -> Result<(), LoopError> {
+        match outcome {
             Ok(repaired) => repaired.map_err(LoopError::Bridges),
             Err(_elapsed) => {
                 // The pass may have timed out between disconnecting and reconnecting a container.
@@ -87,9 +91,9 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
-        let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, self.repair())).await;
-        let Some(ended) = ended else { return Ok(()) };
-        self.finish_pass(ended)
+        let outcome = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, self.repair())).await;
+        let Some(outcome) = outcome else { return Ok(()) };
+        self.finish_pass(outcome)
     }
 }
 
@@ -121,7 +125,7 @@ mod tests {
         let mut pass = pass(node);
         list(node, Vec::new());
         assert_eq!(failure_of(&mut pass).await, None);
-        node.engine.go_down(false);
+        node.engine.shut_down(false);
         pass
     }
 
@@ -174,7 +178,9 @@ mod tests {
                 let addresses = [("jaco_blog__default".to_owned(), None)].into();
                 list(node, vec![LocalContainer { addresses, ..LocalContainer::default() }]);
             },
-            |node| list(node, vec![LocalContainer { run: Some(run_of("web", 1)), ..node.cluster.container(REPLICA) }]),
+            |node| {
+                list(node, vec![LocalContainer { instance: Some(run_of("web", 1)), ..node.cluster.container(REPLICA) }])
+            },
             |node| node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/24"]),
             |node| node.cluster.put(ClusterMeta { feature_level: 2, ..jaco_testkit::cluster_meta() }),
         ];
@@ -206,9 +212,9 @@ mod tests {
         assert_eq!(failure(pass.finish_pass(Ok(Ok(())))), None);
         assert_eq!(reconnections(), 0);
 
-        let ended = tokio::time::timeout(PASS_TIMEOUT, std::future::pending::<Result<(), NetworkError>>()).await;
+        let outcome = tokio::time::timeout(PASS_TIMEOUT, std::future::pending::<Result<(), NetworkError>>()).await;
         assert_eq!(
-            failure(pass.finish_pass(ended)).as_deref(),
+            failure(pass.finish_pass(outcome)).as_deref(),
             Some("Docker has not finished all network changes yet")
         );
         assert_eq!(reconnections(), 1);

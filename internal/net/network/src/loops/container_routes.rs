@@ -12,7 +12,7 @@ use super::in_containers::{Failures, run_with_timeout};
 use crate::error::{HelperError, LoopError};
 use crate::helper::{ContainerRoutes, Request, Task};
 use crate::host::Host;
-use crate::local::Run;
+use crate::local::ContainerInstance;
 use crate::shared::Shared;
 
 /// Maximum number of containers whose routes are set concurrently.
@@ -21,7 +21,7 @@ const MAX_CONCURRENCY: usize = 8;
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
-    applied: BTreeMap<Run, ContainerRoutes>,
+    applied: BTreeMap<ContainerInstance, ContainerRoutes>,
     reconnections: u64,
     failures: Failures,
 }
@@ -35,19 +35,20 @@ impl Pass {
     async fn set_all(
         &mut self,
         cluster_id: &str,
-        mut wanted: BTreeMap<Run, ContainerRoutes>,
+        mut desired: BTreeMap<ContainerInstance, ContainerRoutes>,
     ) -> Result<(), HelperError> {
         // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
-        self.applied.retain(|run, routes| reconnections == self.reconnections && wanted.get(run) == Some(routes));
+        self.applied
+            .retain(|instance, routes| reconnections == self.reconnections && desired.get(instance) == Some(routes));
         self.reconnections = reconnections;
-        wanted.retain(|run, _| !self.applied.contains_key(run));
+        desired.retain(|instance, _| !self.applied.contains_key(instance));
         let helper = &self.shared.helper;
-        let set = |(run, routes): (Run, ContainerRoutes)| async move {
-            let request = Request::in_run(cluster_id, &run, Task::SetRoutes(routes.clone()));
-            helper.call(request).await.map(|_| (run, routes))
+        let set = |(instance, routes): (ContainerInstance, ContainerRoutes)| async move {
+            let request = Request::in_instance(cluster_id, &instance, Task::SetRoutes(routes.clone()));
+            helper.call(request).await.map(|_| (instance, routes))
         };
-        let mut responses = stream::iter(wanted).map(set).buffer_unordered(MAX_CONCURRENCY);
+        let mut responses = stream::iter(desired).map(set).buffer_unordered(MAX_CONCURRENCY);
         let mut result = Ok(());
         while let Some(response) = responses.next().await {
             result = result.and(response.map(|done| self.applied.extend([done])));
@@ -61,12 +62,12 @@ impl LoopBody for Pass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
-        let wanted = self.host.container_routes.borrow().clone();
-        let runs = wanted.keys().cloned().collect();
-        let ended = run_with_timeout(context, self.set_all(&cluster.cluster_id, wanted)).await;
-        let Some(result) = ended else { return Ok(()) };
+        let desired = self.host.container_routes.borrow().clone();
+        let instances = desired.keys().cloned().collect();
+        let outcome = run_with_timeout(context, self.set_all(&cluster.cluster_id, desired)).await;
+        let Some(result) = outcome else { return Ok(()) };
         let result = result.map_err(LoopError::ContainerRoutes);
-        self.shared.set_local(|local| &mut local.routes_attempted, runs);
+        self.shared.set_local(|local| &mut local.routes_attempted, instances);
         self.failures.record(&self.shared, &result);
         result
     }
@@ -87,12 +88,14 @@ mod tests {
     }
 
     /// Sets the desired routes of these runs to this remote subnet.
-    fn want(node: &TestNode, runs: &[Run], subnet: &str) {
+    fn want(node: &TestNode, instances: &[ContainerInstance], subnet: &str) {
         let routes: ContainerRoutes = vec![(Ipv4Addr::new(10, 244, 0, 1), vec![subnet.parse().unwrap()])];
-        node.host.container_routes.send_replace(runs.iter().map(|run| (run.clone(), routes.clone())).collect());
+        node.host
+            .container_routes
+            .send_replace(instances.iter().map(|instance| (instance.clone(), routes.clone())).collect());
     }
 
-    fn attempted(node: &TestNode) -> Vec<Run> {
+    fn attempted(node: &TestNode) -> Vec<ContainerInstance> {
         node.shared.local.borrow().routes_attempted.iter().cloned().collect()
     }
 
@@ -108,14 +111,14 @@ mod tests {
             let mut pass = pass(&node);
             want(&node, &[run_of("web", 1)], "10.244.1.0/26");
             assert_eq!(failure_of(&mut pass).await, None);
-            node.engine.go_down(false);
+            node.engine.shut_down(false);
             assert_eq!(failure_of(&mut pass).await, None, "the engine is not asked");
 
             change(&node);
             assert!(failure_of(&mut pass).await.is_some(), "change {position}");
-            node.engine.come_back();
+            node.engine.restart();
             assert_eq!(failure_of(&mut pass).await, None);
-            node.engine.go_down(false);
+            node.engine.shut_down(false);
             assert_eq!(failure_of(&mut pass).await, None, "change {position} is in force");
         }
     }
@@ -126,12 +129,12 @@ mod tests {
         node.engine.state().images.push(String::new());
         node.engine.create_container("broken", None, Default::default()).await.unwrap();
         node.engine.state().unreadable.push("broken".to_owned());
-        let runs = [run_of("broken", 1), run_of("web", 1)];
-        want(&node, &runs, "10.244.1.0/26");
+        let instances = [run_of("broken", 1), run_of("web", 1)];
+        want(&node, &instances, "10.244.1.0/26");
         let mut pass = pass(&node);
         assert!(failure_of(&mut pass).await.is_some());
         assert_eq!(pass.applied.into_keys().collect::<Vec<_>>(), [run_of("web", 1)]);
-        assert_eq!(attempted(&node), runs);
+        assert_eq!(attempted(&node), instances);
     }
 
     #[tokio::test]
@@ -139,14 +142,14 @@ mod tests {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         want(&node, &[run_of("web", 1)], "10.244.1.0/26");
-        node.engine.go_down(false);
+        node.engine.shut_down(false);
         let text =
             format!("a container with multiple networks may be unable to reach other nodes: {NO_ENGINE_NO_HELPER}");
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
         assert_eq!(node.reported(NetworkProblem::ContainerRoutes), None);
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
         assert_eq!(node.reported(NetworkProblem::ContainerRoutes), Some(text));
-        node.engine.come_back();
+        node.engine.restart();
         assert_eq!(failure_of(&mut pass).await, None);
         assert_eq!(node.reported(NetworkProblem::ContainerRoutes), None);
     }

@@ -18,8 +18,8 @@ use crate::firewall::Attempts;
 use crate::host::Host;
 use crate::shared::Shared;
 
-const SETTING: &str = "/proc/sys/net/ipv4/ip_forward";
-const OFF: &str = "IP forwarding is disabled, so container traffic is not forwarded; set net.ipv4.ip_forward=1, \
+const IP_FORWARD_PATH: &str = "/proc/sys/net/ipv4/ip_forward";
+const FORWARDING_DISABLED: &str = "IP forwarding is disabled, so container traffic is not forwarded; set net.ipv4.ip_forward=1, \
                    also in /etc/sysctl.d";
 
 const DROPPED: &str = "another firewall is dropping container traffic; accept the `jaco*` interfaces in its forward \
@@ -42,15 +42,15 @@ struct Drops {
 }
 
 impl Drops {
-    fn record(&mut self, now: Attempts) {
-        let before = std::mem::replace(&mut self.seen, now);
+    fn record(&mut self, current: Attempts) {
+        let previous = std::mem::replace(&mut self.seen, current);
         // The counters restart at 0 when the table is replaced.
-        let is_new = now.allowed < before.allowed || now.forwarded < before.forwarded;
-        let before = if is_new { Attempts::default() } else { before };
-        if now.forwarded > before.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= DROPS_TTL) {
+        let was_reset = current.allowed < previous.allowed || current.forwarded < previous.forwarded;
+        let previous = if was_reset { Attempts::default() } else { previous };
+        if current.forwarded > previous.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= DROPS_TTL) {
             (self.count, self.last_at) = (0, None);
-        } else if now.allowed > before.allowed {
-            (self.count, self.last_at) = (self.count + now.allowed - before.allowed, Some(Instant::now()));
+        } else if current.allowed > previous.allowed {
+            (self.count, self.last_at) = (self.count + current.allowed - previous.allowed, Some(Instant::now()));
         }
     }
 
@@ -74,9 +74,9 @@ impl Pass {
 
     /// Restores or reports disabled forwarding, in the calling thread's network namespace.
     fn repair(&mut self) -> io::Result<()> {
-        let mut is_on = std::fs::read_to_string(SETTING)?.trim() != "0";
+        let mut is_on = std::fs::read_to_string(IP_FORWARD_PATH)?.trim() != "0";
         if !is_on && self.was_on {
-            is_on = std::fs::write(SETTING, "1").is_ok();
+            is_on = std::fs::write(IP_FORWARD_PATH, "1").is_ok();
             tracing::warn!(
                 is_repaired = is_on,
                 "another process set net.ipv4.ip_forward=0; remove that setting from /etc/sysctl.d"
@@ -86,7 +86,7 @@ impl Pass {
         // Forwarding is off until Docker has started, and a single node does not need it to reach its containers.
         let has_engine = self.shared.local.borrow().containers.is_some();
         let is_needed = has_engine && self.shared.options.store.view().count::<Node>() > 1;
-        self.shared.report(NetworkProblem::Forwarding, (is_needed && !is_on).then_some(OFF));
+        self.shared.report(NetworkProblem::Forwarding, (is_needed && !is_on).then_some(FORWARDING_DISABLED));
         Ok(())
     }
 }
@@ -133,9 +133,12 @@ mod tests {
         node.shared.set_local(|local| &mut local.containers, Some(Vec::new()));
         let mut pass = Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host));
         let after = ["0", "1", "0"].map(|value| {
-            namespace.shell(&format!("echo {value} >{SETTING}"));
+            namespace.shell(&format!("echo {value} >{IP_FORWARD_PATH}"));
             namespace.inside(|| pass.repair()).unwrap();
-            (namespace.shell(&format!("cat {SETTING}")) == "1\n", node.reported(NetworkProblem::Forwarding).is_some())
+            (
+                namespace.shell(&format!("cat {IP_FORWARD_PATH}")) == "1\n",
+                node.reported(NetworkProblem::Forwarding).is_some(),
+            )
         });
         assert_eq!(after, [(false, true), (true, false), (true, false)]);
     }

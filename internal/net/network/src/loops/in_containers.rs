@@ -16,8 +16,8 @@ pub(super) async fn run_with_timeout(
     context: &TaskContext,
     work: impl Future<Output = Result<(), HelperError>>,
 ) -> Option<Result<(), ContainerError>> {
-    let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, work)).await?;
-    Some(match ended {
+    let outcome = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_TIMEOUT, work)).await?;
+    Some(match outcome {
         Ok(finished) => finished.map_err(ContainerError::Helper),
         Err(elapsed) => Err(ContainerError::TimedOut(elapsed)),
     })
@@ -58,8 +58,8 @@ mod tests {
     async fn pass_ends_on_timeout_or_shutdown() {
         let began = Instant::now();
         assert!(run_with_timeout(&stopping(), endless()).await.is_none());
-        let ended = run_with_timeout(&TaskContext::standalone("network"), endless()).await.unwrap();
-        assert_eq!(failure(ended).as_deref(), Some("deadline has elapsed"));
+        let outcome = run_with_timeout(&TaskContext::standalone("network"), endless()).await.unwrap();
+        assert_eq!(failure(outcome).as_deref(), Some("deadline has elapsed"));
         assert_eq!(began.elapsed().as_secs(), 20);
     }
 

@@ -44,14 +44,14 @@ impl PathKey {
 
 /// The paths that responded recently.
 #[derive(Default)]
-struct Measured(BTreeMap<PathKey, (Path, Instant)>);
+struct Measurements(BTreeMap<PathKey, (Path, Instant)>);
 
-impl Measured {
+impl Measurements {
     /// Drops expired measurements and those for other peers. Returns the peers that must be measured.
     fn due(&mut self, peers: &[Peer]) -> Vec<Peer> {
-        let mut known = std::mem::take(&mut self.0);
-        known.retain(|_, (_, at)| at.elapsed() < MEASUREMENT_TTL);
-        self.0.extend(peers.iter().filter_map(|peer| known.remove_entry(&PathKey::to(peer))));
+        let mut previous = std::mem::take(&mut self.0);
+        previous.retain(|_, (_, at)| at.elapsed() < MEASUREMENT_TTL);
+        self.0.extend(peers.iter().filter_map(|peer| previous.remove_entry(&PathKey::to(peer))));
         peers.iter().filter(|peer| !self.0.contains_key(&PathKey::to(peer))).cloned().collect()
     }
 
@@ -73,13 +73,13 @@ impl Measured {
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
-    measured: Measured,
+    measurements: Measurements,
     unresponsive_since: BTreeMap<NodeId, Instant>,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, measured: Measured::default(), unresponsive_since: BTreeMap::new() }
+        Pass { shared, host, measurements: Measurements::default(), unresponsive_since: BTreeMap::new() }
     }
 
     /// Records the measured paths. Fails while a node is unresponsive, so that it is measured again soon.
@@ -118,17 +118,17 @@ impl LoopBody for Pass {
         let peers = self.host.peers.borrow().clone();
         let pings = self.shared.options.pings.borrow().clone();
         for peer in peers.iter().filter(|peer| pings.get(&peer.node) == Some(&false)) {
-            self.measured.0.remove(&PathKey::to(peer));
+            self.measurements.0.remove(&PathKey::to(peer));
         }
-        let due = self.measured.due(&peers);
+        let due = self.measurements.due(&peers);
         let measuring = tokio::task::spawn_blocking(move || probe::measure(&due));
         let Some(paths) = context.shutdown.run_until_cancelled(measuring).await else { return Ok(()) };
         let paths = paths.unwrap_or_else(|error| Err(error.into())).map_err(LoopError::Probe)?;
-        self.measured.add(&peers, &paths);
-        if let Some(expiry) = self.measured.next_expiry() {
+        self.measurements.add(&peers, &paths);
+        if let Some(expiry) = self.measurements.next_expiry() {
             context.run_again_at(expiry + BATCH_WINDOW);
         }
-        self.finish_pass(&peers, &self.measured.paths())
+        self.finish_pass(&peers, &self.measurements.paths())
     }
 }
 
@@ -232,12 +232,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn path_is_measured_again_when_changed_or_expired_but_not_for_a_new_range() {
         let is_due = async |later: Peer, wait: Duration| {
-            let mut measured = Measured::default();
-            measured.add(&[peer(2), peer(3)], &response_from(2));
+            let mut measurements = Measurements::default();
+            measurements.add(&[peer(2), peer(3)], &response_from(2));
             tokio::time::advance(wait).await;
-            let due = measured.due(&[later, peer(3)]);
+            let due = measurements.due(&[later, peer(3)]);
             assert_eq!(due.last(), Some(&peer(3)), "it has not answered");
-            assert_eq!(measured.paths().len() + due.len(), 2);
+            assert_eq!(measurements.paths().len() + due.len(), 2);
             due.len() == 2
         };
         let ranges = ["10.244.7.0/24".parse().unwrap()].into();

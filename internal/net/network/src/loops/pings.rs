@@ -44,7 +44,7 @@ const ISOLATED: &str = "most nodes are not responding over the mesh; open the me
 const LOSSY: &str =
     "high packet loss to most nodes; check the interface for errors with `ip -s link`, and check the network";
 
-struct Probed {
+struct ProbeState {
     at: Instant,
     has_ever_responded: bool,
     /// The time of the first miss since its last response.
@@ -54,7 +54,7 @@ struct Probed {
 /// The last probe of each peer. Pure except for the clock.
 #[derive(Default)]
 struct Probes {
-    peers: BTreeMap<NodeId, Probed>,
+    peers: BTreeMap<NodeId, ProbeState>,
     has_new_miss: bool,
 }
 
@@ -68,15 +68,15 @@ impl Probes {
         self.peers.retain(|node, _| peers.contains(node));
         let at = Instant::now();
         for node in peers {
-            self.peers.entry(*node).or_insert(Probed { at, has_ever_responded: false, missed_since: Some(at) });
+            self.peers.entry(*node).or_insert(ProbeState { at, has_ever_responded: false, missed_since: Some(at) });
         }
-        let responding = self.peers.iter().filter(|(_, probed)| probed.missed_since.is_none());
-        let next = responding.min_by_key(|(_, probed)| probed.at).map(|(node, _)| *node);
+        let responding = self.peers.iter().filter(|(_, state)| state.missed_since.is_none());
+        let next = responding.min_by_key(|(_, state)| state.at).map(|(node, _)| *node);
         let is_due = |node: &NodeId| {
-            let (Some(probed), Some(status)) = (self.peers.get(node), status(view, *node)) else { return true };
-            match probed.missed_since {
+            let (Some(state), Some(status)) = (self.peers.get(node), status(view, *node)) else { return true };
+            match state.missed_since {
                 Some(since) if status.state == NodeState::Down && since.elapsed() >= DOWN_INTERVAL => {
-                    probed.at.elapsed() >= DOWN_INTERVAL
+                    state.at.elapsed() >= DOWN_INTERVAL
                 }
                 Some(_) => true,
                 None => self.has_new_miss || status.is_unresponsive() || next == Some(*node),
@@ -89,31 +89,31 @@ impl Probes {
         let at = Instant::now();
         self.has_new_miss = false;
         for (node, has_responded) in results {
-            let Some(probed) = self.peers.get_mut(&node) else { continue };
-            self.has_new_miss |= !has_responded && probed.missed_since.is_none();
-            probed.at = at;
-            probed.has_ever_responded |= has_responded;
-            probed.missed_since = if has_responded { None } else { probed.missed_since.or(Some(at)) };
+            let Some(state) = self.peers.get_mut(&node) else { continue };
+            self.has_new_miss |= !has_responded && state.missed_since.is_none();
+            state.at = at;
+            state.has_ever_responded |= has_responded;
+            state.missed_since = if has_responded { None } else { state.missed_since.or(Some(at)) };
         }
     }
 
     /// A new peer counts as responding.
     fn is_responding(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|probed| probed.missed_since.is_none() || !probed.has_ever_responded)
+        self.peers.get(&node).is_some_and(|state| state.missed_since.is_none() || !state.has_ever_responded)
     }
 
     fn pings(&self, view: &View) -> PingResults {
-        let responds = |node: NodeId, probed: &Probed| {
+        let responds = |node: NodeId, state: &ProbeState| {
             let is_suspect =
                 status(view, node).is_some_and(|status| status.is_unresponsive() || !status.conditions().can_serve());
-            let timeout = match (probed.has_ever_responded, is_suspect) {
+            let timeout = match (state.has_ever_responded, is_suspect) {
                 (false, _) => FIRST_RESPONSE_TIMEOUT,
                 (true, true) => SUSPECT_TIMEOUT,
                 (true, false) => Duration::ZERO,
             };
-            probed.missed_since.is_none_or(|since| since.elapsed() < timeout)
+            state.missed_since.is_none_or(|since| since.elapsed() < timeout)
         };
-        self.peers.iter().map(|(node, probed)| (*node, responds(*node, probed))).collect()
+        self.peers.iter().map(|(node, state)| (*node, responds(*node, state))).collect()
     }
 
     /// Whether most of the nodes that are in contact with the leader do not respond to this node.
@@ -121,8 +121,8 @@ impl Probes {
         let pings = self.pings(view);
         let in_contact =
             self.peers.iter().filter(|(node, _)| status(view, **node).is_some_and(|status| !status.is_unresponsive()));
-        let is_overdue = |(node, probed): &(&NodeId, &Probed)| {
-            pings.get(node) == Some(&false) && probed.missed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
+        let is_overdue = |(node, state): &(&NodeId, &ProbeState)| {
+            pings.get(node) == Some(&false) && state.missed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
         };
         2 * in_contact.clone().filter(is_overdue).count() > in_contact.count()
     }
@@ -155,15 +155,16 @@ impl Pass {
         });
         let results = join_all(results).await;
         // On hosts that ignore ICMP, a response after a missed probe is the only sign of packet loss.
-        let is_back = results.iter().any(|(node, has_responded)| *has_responded && !self.probes.is_responding(*node));
+        let has_recovered =
+            results.iter().any(|(node, has_responded)| *has_responded && !self.probes.is_responding(*node));
         self.probes.record(results);
         self.publish();
-        Ok(is_back || responding.values().any(|has_lost_first| *has_lost_first))
+        Ok(has_recovered || responding.values().any(|has_lost_first| *has_lost_first))
     }
 
     fn publish(&self) {
         let pings = self.probes.pings(&self.shared.options.store.view());
-        self.shared.options.pings.send_if_modified(|known| replace(known, pings.clone()));
+        self.shared.options.pings.send_if_modified(|current| replace(current, pings.clone()));
         self.shared.set_local(|local| &mut local.pings, pings);
     }
 }
@@ -241,10 +242,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn peers_are_probed_round_robin_until_one_misses_a_ping() {
         let mut prober = Prober::new();
-        for (unresponsive, probed) in
+        for (unresponsive, state) in
             [(&[][..], &[2, 3, 4][..]), (&[], &[2]), (&[3], &[3]), (&[3], &[2, 3, 4]), (&[3], &[2, 3])]
         {
-            assert_eq!(prober.passes(1, unresponsive).await, probed);
+            assert_eq!(prober.passes(1, unresponsive).await, state);
         }
         assert_eq!(prober.pings(), PingResults::from([(NodeId(2), true), (NodeId(3), false), (NodeId(4), true)]));
         prober.cluster.set_state(3, NodeState::Down);

@@ -28,12 +28,12 @@ impl Pass {
 
     async fn write(&mut self) -> Result<(), UserError> {
         let view = self.shared.options.store.view();
-        let own = view.get::<Node>(&self.shared.options.node.to_string());
+        let local_node = view.get::<Node>(&self.shared.options.node.to_string());
         // The host's routes are known after the first pass of the main loop.
         if self.shared.status.borrow().is_none() {
             return Ok(());
         }
-        let Some((cluster, own)) = view.cluster().zip(own) else { return Ok(()) };
+        let Some((cluster, local_node)) = view.cluster().zip(local_node) else { return Ok(()) };
         if replace(&mut self.pool_warning, PoolUsage::of(cluster.ipam_pool, view.list(), view.list()).warning())
             && let Some(warning) = &self.pool_warning
         {
@@ -50,7 +50,7 @@ impl Pass {
             let diff = "another process modified the table inet jaco";
             transaction.audit(
                 "isolation_ruleset_reconciled",
-                [("node", own.hostname.as_str()), ("action", "replaced"), ("diff", diff)],
+                [("node", local_node.hostname.as_str()), ("action", "replaced"), ("diff", diff)],
             );
             commit(&self.shared.options.store, transaction).await.map_err(|error| error.user_error())?;
             self.audited_repairs = repairs;

@@ -62,7 +62,7 @@ mod tests {
         node.host.names.send_replace(Arc::new(names()));
         let redirector = Redirector::new(Arc::clone(&node.shared), node.host.names.subscribe());
         let mut pass = Pass::new(Arc::clone(&node.shared), Arc::new(redirector));
-        node.engine.go_down(false);
+        node.engine.shut_down(false);
         assert_eq!(failure(pass.run(&stopping()).await), None, "a stop is no failure");
 
         let text = format!(
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(node.reported(NetworkProblem::Redirects), None);
         assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
         assert_eq!(node.reported(NetworkProblem::Redirects), Some(text));
-        node.engine.come_back();
+        node.engine.restart();
         assert_eq!(failure_of(&mut pass).await, None);
         assert_eq!(node.reported(NetworkProblem::Redirects), None);
     }

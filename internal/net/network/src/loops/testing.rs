@@ -10,7 +10,7 @@ use jaco_state::SystemClock;
 use jaco_task::{LoopBody, TaskContext};
 
 use crate::host::Host;
-use crate::local::Run;
+use crate::local::ContainerInstance;
 use crate::shared::{Options, Shared};
 use crate::testing::TestCluster;
 
@@ -52,8 +52,8 @@ impl TestNode {
     }
 }
 
-pub(super) fn run_of(container: &str, started_at_ms: u64) -> Run {
-    Run { container: container.to_owned(), started_at_ms, namespace: String::new() }
+pub(super) fn run_of(container: &str, started_at_ms: u64) -> ContainerInstance {
+    ContainerInstance { container: container.to_owned(), started_at_ms, namespace: String::new() }
 }
 
 /// Returns the message that the supervisor would log for this result.

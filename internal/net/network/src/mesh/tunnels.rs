@@ -78,11 +78,11 @@ impl Tunnels {
     /// Replaces the peer list. Existing peers keep their tunnels, and the next [`Tunnels::tick`] initiates handshakes
     /// with new ones.
     pub(super) fn set_peers(&mut self, peers: Vec<Peer>) {
-        let mut known = std::mem::take(&mut self.tunnels);
+        let mut previous = std::mem::take(&mut self.tunnels);
         self.ranges.clear();
         for peer in peers {
             self.ranges.extend(peer.ranges.iter().map(|range| (range.network(), (*range, peer.key))));
-            let tunnel = match known.remove(&peer.key) {
+            let tunnel = match previous.remove(&peer.key) {
                 Some(tunnel) if tunnel.peer.endpoint == peer.endpoint => Tunnel { peer, ..tunnel },
                 Some(tunnel) => Tunnel { endpoint: peer.endpoint, peer, ..tunnel },
                 None => Tunnel {
@@ -123,9 +123,9 @@ impl Tunnels {
 
     /// Whether a handshake retry may still be due after the tick at `last_tick`. All other protocol timers are 10 s or
     /// longer.
-    pub(super) fn may_retry_handshake(&self, ticked: Instant) -> bool {
+    pub(super) fn may_retry_handshake(&self, last_tick: Instant) -> bool {
         let mut handshakes = self.tunnels.values().filter_map(|tunnel| tunnel.handshake_sent_at);
-        handshakes.any(|handshake_sent_at| ticked <= handshake_sent_at + *HANDSHAKE_RETRY_DELAY.end())
+        handshakes.any(|handshake_sent_at| last_tick <= handshake_sent_at + *HANDSHAKE_RETRY_DELAY.end())
     }
 
     /// Sends an IP packet to the peer that owns its destination address.
@@ -162,8 +162,8 @@ impl Tunnels {
                 // Strip the sender's padding.
                 let length = u16::from_be_bytes(*packet.get(LENGTH..)?.first_chunk()?);
                 packet.truncate(length.into());
-                let is_from_own_range = self.owner(&packet, SOURCE) == Some(key);
-                if is_from_own_range { Some(packet) } else { None }
+                let is_allowed_source = self.owner(&packet, SOURCE) == Some(key);
+                if is_allowed_source { Some(packet) } else { None }
             }
         }
     }
@@ -171,8 +171,8 @@ impl Tunnels {
     /// Returns the peer that a message claims to come from.
     fn sender(&self, message: &WgKind) -> Option<PublicKey> {
         let index = match message {
-            WgKind::HandshakeInit(first) => {
-                return Some(parse_handshake_anon(&self.key.0, &self.public_key, first).ok()?.peer_static_public);
+            WgKind::HandshakeInit(initiation) => {
+                return Some(parse_handshake_anon(&self.key.0, &self.public_key, initiation).ok()?.peer_static_public);
             }
             WgKind::HandshakeResp(response) => response.receiver_idx,
             WgKind::CookieReply(cookie) => cookie.receiver_idx,
@@ -202,7 +202,7 @@ impl Tunnel {
                 self.handshake_sent_at = Some(Instant::now());
             }
             let new_index = match &message {
-                WgKind::HandshakeInit(first) => Some(first.sender_idx),
+                WgKind::HandshakeInit(initiation) => Some(initiation.sender_idx),
                 WgKind::HandshakeResp(response) => Some(response.sender_idx),
                 WgKind::CookieReply(_) | WgKind::Data(_) => None,
             };

@@ -23,7 +23,7 @@ pub(super) struct Udp {
     /// Datagrams waiting to be sent together. They have the same destination and size; only the last may be shorter.
     batch: Vec<u8>,
     receiver: SocketAddr,
-    size: usize,
+    segment_bytes: usize,
 }
 
 impl Udp {
@@ -33,7 +33,7 @@ impl Udp {
         // Both calls fail in a user namespace, where the device is merely slower.
         let _ = sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES);
         let _ = sockopt::set_socket_send_buffer_size_force(&socket, QUEUE_BYTES);
-        Ok(Udp { socket, state, offload, batch: Vec::new(), receiver: address, size: 0 })
+        Ok(Udp { socket, state, offload, batch: Vec::new(), receiver: address, segment_bytes: 0 })
     }
 
     /// Receives the next datagrams from one sender, or returns `None` if there are none.
@@ -53,8 +53,8 @@ impl Udp {
             let transmit = Transmit { destination: self.receiver, ecn: None, contents, segment_size, src_ip: None };
             self.state.try_send((&self.socket).into(), &transmit)
         };
-        if self.batch.len() == self.size || send(&self.batch, Some(self.size)).is_err() {
-            self.batch.chunks(self.size).for_each(|datagram| drop(send(datagram, None)));
+        if self.batch.len() == self.segment_bytes || send(&self.batch, Some(self.segment_bytes)).is_err() {
+            self.batch.chunks(self.segment_bytes).for_each(|datagram| drop(send(datagram, None)));
         }
         self.batch.clear();
     }
@@ -64,13 +64,13 @@ impl Wire for Udp {
     fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
         let fits = self.offload
             && to == self.receiver
-            && datagram.len() <= self.size
-            && self.batch.len().is_multiple_of(self.size)
-            && self.batch.len() < self.size * self.state.max_gso_segments()
+            && datagram.len() <= self.segment_bytes
+            && self.batch.len().is_multiple_of(self.segment_bytes)
+            && self.batch.len() < self.segment_bytes * self.state.max_gso_segments()
             && self.batch.len() + datagram.len() <= MAX_BATCH_BYTES - HEADER_BYTES;
         if !fits || self.batch.is_empty() {
             self.flush();
-            (self.receiver, self.size) = (to, datagram.len());
+            (self.receiver, self.segment_bytes) = (to, datagram.len());
         }
         self.batch.extend_from_slice(datagram);
     }

@@ -85,7 +85,7 @@ impl UserspaceDevice {
 
 impl Drop for UserspaceDevice {
     fn drop(&mut self) {
-        let _has_ended = self.command(Command::Stop);
+        let _best_effort = self.command(Command::Stop);
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the mesh device thread panicked");
         }
@@ -109,7 +109,7 @@ impl Worker {
                 device,
                 flows: GROTable::default(),
                 packets: Vec::new(),
-                waiting: 0,
+                pending: 0,
                 max_batch: MAX_WRITE_BATCH,
             },
             udp,
@@ -120,12 +120,12 @@ impl Worker {
     }
 
     fn run(mut self, commands: &Receiver<Command>, wake: &OwnedFd) -> io::Result<()> {
-        let mut ticked = Instant::now();
+        let mut last_tick = Instant::now();
         let mut interval = TIMER_INTERVAL;
         self.tunnels.tick(&mut self.udp);
         loop {
             self.udp.flush();
-            let [from_host, from_peers, woken] = self.wait(wake, ticked + interval)?;
+            let [from_host, from_peers, woken] = self.wait(wake, last_tick + interval)?;
             if woken {
                 rustix::io::read(wake, &mut [0; 8])?;
                 loop {
@@ -137,8 +137,8 @@ impl Worker {
                 }
             }
             // Tick before handling any packet, because the protocol timestamps packets with its last tick.
-            if woken || ticked.elapsed() >= TIMER_INTERVAL {
-                ticked = Instant::now();
+            if woken || last_tick.elapsed() >= TIMER_INTERVAL {
+                last_tick = Instant::now();
                 self.tunnels.tick(&mut self.udp);
             }
             if from_peers {
@@ -149,19 +149,20 @@ impl Worker {
             if from_host || from_peers {
                 self.send()?;
             }
-            let is_busy = from_host || from_peers || self.tunnels.may_retry_handshake(ticked);
+            let is_busy = from_host || from_peers || self.tunnels.may_retry_handshake(last_tick);
             interval = if is_busy { TIMER_INTERVAL } else { IDLE_TIMER_INTERVAL };
         }
     }
 
     /// Waits, and returns which of the device, the socket and `wake` are readable.
-    fn wait(&self, wake: &OwnedFd, until: Instant) -> io::Result<[bool; 3]> {
+    fn wait(&self, wake: &OwnedFd, deadline: Instant) -> io::Result<[bool; 3]> {
         let mut sources = [
             PollFd::new(&self.tun.device, PollFlags::IN),
             PollFd::new(&self.udp.socket, PollFlags::IN),
             PollFd::new(wake, PollFlags::IN),
         ];
-        let timeout = Timespec::try_from(until.saturating_duration_since(Instant::now())).map_err(io::Error::other)?;
+        let timeout =
+            Timespec::try_from(deadline.saturating_duration_since(Instant::now())).map_err(io::Error::other)?;
         rustix::io::retry_on_intr(|| poll(&mut sources, Some(&timeout)))?;
         Ok(sources.map(|source| !source.revents().is_empty()))
     }
@@ -199,30 +200,30 @@ impl Worker {
 struct TunWriter {
     device: SyncDevice,
     flows: GROTable,
-    /// Buffers, of which the first `waiting` hold a packet. Each has capacity for the packets that are merged into it.
+    /// Buffers, of which the first `pending` hold a packet. Each has capacity for the packets that are merged into it.
     packets: Vec<Vec<u8>>,
-    waiting: usize,
+    pending: usize,
     max_batch: usize,
 }
 
 impl TunWriter {
     fn push(&mut self, packet: &[u8]) {
-        if self.waiting == self.packets.len() {
+        if self.pending == self.packets.len() {
             self.packets.push(Vec::with_capacity(VIRTIO_NET_HDR_LEN + MAX_BATCH_BYTES));
         }
-        let buffer = &mut self.packets[self.waiting];
+        let buffer = &mut self.packets[self.pending];
         buffer.resize(VIRTIO_NET_HDR_LEN, 0);
         buffer.extend_from_slice(packet);
-        self.waiting += 1;
-        if self.waiting >= self.max_batch {
+        self.pending += 1;
+        if self.pending >= self.max_batch {
             self.flush();
         }
     }
 
     fn flush(&mut self) {
-        let waiting = std::mem::take(&mut self.waiting);
-        let written = self.device.send_multiple(&mut self.flows, &mut self.packets[..waiting], VIRTIO_NET_HDR_LEN);
-        if waiting > 1 && written.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
+        let pending = std::mem::take(&mut self.pending);
+        let written = self.device.send_multiple(&mut self.flows, &mut self.packets[..pending], VIRTIO_NET_HDR_LEN);
+        if pending > 1 && written.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
             tracing::warn!("the kernel rejects merged packets; the mesh will write packets individually");
             self.max_batch = 1;
         }

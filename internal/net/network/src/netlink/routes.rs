@@ -41,7 +41,7 @@ pub(crate) enum NextHop {
 
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    pub(crate) ours: BTreeSet<Route>,
+    pub(crate) owned: BTreeSet<Route>,
     /// The routes in the main table that JACO did not create.
     pub(crate) foreign: Vec<Route>,
     /// The ranges that Tailscale routes.
@@ -54,9 +54,9 @@ impl Socket {
         let responses =
             self.call(&[Message { kind: libc::RTM_GETROUTE, flags: DUMP, header, attributes: Vec::new() }])?;
         let mut routes = Routes::default();
-        for Listed { route, protocol, table } in responses.iter().filter_map(|body| read(Received(body))) {
+        for ListedRoute { route, protocol, table } in responses.iter().filter_map(|body| read(Received(body))) {
             if protocol == PROTOCOL {
-                routes.ours.insert(route);
+                routes.owned.insert(route);
             } else if table == libc::RT_TABLE_MAIN {
                 routes.foreign.push(route);
             } else if route.next != NextHop::BypassTailscale {
@@ -67,16 +67,16 @@ impl Socket {
     }
 
     /// Replaces JACO's routes with exactly these. A route that the kernel rejects does not block the others.
-    pub(crate) fn set_routes(&self, wanted: &BTreeSet<Route>) -> io::Result<()> {
-        let found = self.routes()?.ours;
+    pub(crate) fn set_routes(&self, desired: &BTreeSet<Route>) -> io::Result<()> {
+        let found = self.routes()?.owned;
         let mut result = Ok(());
-        for route in wanted.difference(&found) {
+        for route in desired.difference(&found) {
             result = result.and(self.call(&[message(libc::RTM_NEWROUTE, CREATE | REPLACE, route)]).map(drop));
         }
         let was_replaced = |old: &Route| {
-            wanted.iter().any(|new| (new.to, new.metric, new.table()) == (old.to, old.metric, old.table()))
+            desired.iter().any(|new| (new.to, new.metric, new.table()) == (old.to, old.metric, old.table()))
         };
-        for route in found.difference(wanted).filter(|route| !was_replaced(route)) {
+        for route in found.difference(desired).filter(|route| !was_replaced(route)) {
             result = result.and(if_present(self.call(&[message(libc::RTM_DELROUTE, 0, route)])).map(drop));
         }
         result
@@ -89,8 +89,8 @@ impl Socket {
             bytes(libc::RTA_OIF, LOOPBACK_INDEX.to_ne_bytes()),
             bytes(libc::RTA_PREFSRC, source.octets()),
         ];
-        let place = [libc::RT_TABLE_LOCAL, PROTOCOL, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
-        let header = [[IPV4, 32, 0, 0], place, [0; 4]].concat();
+        let route_fields = [libc::RT_TABLE_LOCAL, PROTOCOL, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
+        let header = [[IPV4, 32, 0, 0], route_fields, [0; 4]].concat();
         self.call(&[Message { kind: libc::RTM_NEWROUTE, flags: CREATE | REPLACE, header, attributes }]).map(drop)
     }
 }
@@ -101,14 +101,14 @@ impl Route {
     }
 }
 
-struct Listed {
+struct ListedRoute {
     route: Route,
     /// The routing protocol number, which identifies the route's creator.
     protocol: u8,
     table: u8,
 }
 
-fn read(body: Received<'_>) -> Option<Listed> {
+fn read(body: Received<'_>) -> Option<ListedRoute> {
     let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, kind] = body.array()?;
     // The kernel also lists cached entries for single addresses, such as their path MTU.
     if ![libc::RT_TABLE_MAIN, TAILSCALE_TABLE].contains(&table) || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
@@ -127,7 +127,7 @@ fn read(body: Received<'_>) -> Option<Listed> {
     };
     let to = Ipv4Net::new(attributes.get(libc::RTA_DST).address().unwrap_or(Ipv4Addr::UNSPECIFIED), prefix).ok()?;
     let metric = attributes.get(libc::RTA_PRIORITY).number().unwrap_or(0);
-    Some(Listed { route: Route { to, metric, next }, protocol, table })
+    Some(ListedRoute { route: Route { to, metric, next }, protocol, table })
 }
 
 fn message(kind: u16, flags: u16, route: &Route) -> Message {

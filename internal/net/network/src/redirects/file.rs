@@ -14,7 +14,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 }
 
 /// The file is not synced: after a power failure, the containers restart and resolve names again.
-pub(crate) fn write(path: &Path, known: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
-    write_atomic(path, &serde_json::to_vec(known)?, 0o666, Durability::Unsynced)
+    write_atomic(path, &serde_json::to_vec(value)?, 0o666, Durability::Unsynced)
 }

@@ -4,7 +4,7 @@ use jaco_types::{
 };
 
 use super::*;
-use crate::local::Local;
+use crate::local::LocalState;
 use crate::testing::{TestCluster, service};
 
 /// The container of `shop-front-0`, in a cluster with three replicas of `app` on three nodes and one replica of `db`.
@@ -150,7 +150,8 @@ fn connections_are_reset_when_their_node_is_lost_or_their_replica_is_replaced() 
     let node = front.observed("shop-app-1").node;
     let old = front.cluster.address("shop-app-1");
     let is_lost = |front: &Front, has_responded| {
-        let names = front.cluster.world(&Local { pings: [(node, has_responded)].into(), ..Local::default() }).names;
+        let names =
+            front.cluster.world(&LocalState { pings: [(node, has_responded)].into(), ..LocalState::default() }).names;
         let client = names.client(front.cluster.address("shop-front-0")).unwrap().0;
         let is_in_dns = client.resolve("shop-app-1").unwrap().iter().any(|target| target.address == old);
         let lost = lost_addresses(&names, client, front.resolved.redirects(client).into_keys());
@@ -162,7 +163,7 @@ fn connections_are_reset_when_their_node_is_lost_or_their_replica_is_replaced() 
     assert!(!is_lost(&front, false), "a short interruption");
     front.cluster.set_state(node.0, NodeState::Down);
     assert!(is_lost(&front, false));
-    let names = front.cluster.world(&Local::default()).names;
+    let names = front.cluster.world(&LocalState::default()).names;
     assert!(names.lost.is_empty() && names.abandoned.is_empty(), "this daemon has just started");
     assert!(!is_lost(&front, true), "only its daemon is silent");
     front.fail("shop-app-1");
@@ -178,7 +179,7 @@ fn connections_to_a_replaced_local_container_are_reset_if_docker_cannot_stop_it(
     let lost_with = |details: &[&str]| {
         let details = details.iter().map(|key| ((*key).to_owned(), String::new())).collect();
         front.cluster.put(NodeStatus { details, ..ready_node(1, "n").status });
-        let names = front.cluster.world(&Local::default()).names;
+        let names = front.cluster.world(&LocalState::default()).names;
         let client = names.client(front.cluster.address("shop-front-0")).unwrap().0;
         Vec::from_iter(lost_addresses(&names, client, front.resolved.redirects(client).into_keys()))
     };

@@ -15,13 +15,13 @@ use crate::local::{LocalContainer, ipv4, spec_of};
 /// A daemon that has just started treats a node recovery within this window as not yet handled.
 const RECENT_RECOVERY_MS: u64 = 300_000;
 
-pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -> NameTable {
+pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut Zones) -> NameTable {
     let view = input.view;
     let specs: Vec<&DeploymentSpec> =
         view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)).collect();
     zones.update(input, &specs);
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
-    let mut table = NameTable { inside: inside.to_vec(), containers, ..NameTable::default() };
+    let mut table = NameTable { cluster_ranges: cluster_ranges.to_vec(), containers, ..NameTable::default() };
     table.recovered_at = recent_recovery(input);
     // A node that has not been probed yet may well be reachable.
     for status in view.list::<NodeStatus>().filter(|status| input.local.pings.contains_key(&status.id)) {
@@ -38,8 +38,8 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
         }
     }
     // While Docker works, this node stops its replaced containers itself.
-    let own_status = view.get::<NodeStatus>(&input.node.to_string());
-    if own_status.is_some_and(|status| status.is_evicted() && !status.conditions().can_run) {
+    let local_status = view.get::<NodeStatus>(&input.node.to_string());
+    if local_status.is_some_and(|status| status.is_evicted() && !status.conditions().can_run) {
         table.abandoned.extend(view.on_node::<AddressBlock>(input.node).map(|block| block.cidr));
     }
     for spec in &specs {
@@ -61,12 +61,12 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
     // Docker may be down when the daemon starts. The cluster state still lists the running containers.
     if input.local.containers.is_none() {
         let replicas = view.on_node::<ReplicaDesired>(input.node);
-        for client in replicas.filter_map(|replica| stored_client(input, zones, inside, replica)) {
+        for client in replicas.filter_map(|replica| stored_client(input, zones, cluster_ranges, replica)) {
             table.add_client(client, None);
         }
     }
     for container in input.local.containers() {
-        table.add_client(container_client(input, zones, inside, container), container.run.clone());
+        table.add_client(container_client(input, zones, cluster_ranges, container), container.instance.clone());
     }
     table
 }
@@ -84,7 +84,12 @@ fn recent_recovery(input: &Input<'_>) -> Option<u64> {
 }
 
 /// Builds the client for a replica from the cluster state. Returns `None` if its spec or observed state is missing.
-fn stored_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], replica: &ReplicaDesired) -> Option<Client> {
+fn stored_client(
+    input: &Input<'_>,
+    zones: &Zones,
+    cluster_ranges: &[Ipv4Net],
+    replica: &ReplicaDesired,
+) -> Option<Client> {
     let (spec, service) = spec_of(input.view, replica)?;
     let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
     Some(Client {
@@ -92,22 +97,27 @@ fn stored_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], replica: 
         service: replica.service.as_str().to_ascii_lowercase(),
         replica: replica.id.to_string(),
         addresses: observed.endpoints.iter().filter_map(|endpoint| ipv4(endpoint.address)).collect(),
-        ..client(input, zones, inside, spec, service)
+        ..client(input, zones, cluster_ranges, spec, service)
     })
 }
 
-fn container_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], container: &LocalContainer) -> Client {
+fn container_client(
+    input: &Input<'_>,
+    zones: &Zones,
+    cluster_ranges: &[Ipv4Net],
+    container: &LocalContainer,
+) -> Client {
     // Without a spec, the container has no addresses here, so it resolves the names of the bridge that its query
     // arrives on.
     let Some((spec, service)) = container.spec(input.view) else { return Client::default() };
     // A stopped container may still list an address whose subnet was reassigned to another network.
     let with_gateway = spec.networks_of(service).into_iter().filter_map(|network| {
         let address = (*container.addresses.get(&network.scope.engine_name())?)?;
-        let subnet = input.scopes.get(&network.scope)?.own;
+        let subnet = input.scopes.get(&network.scope)?.local;
         subnet.cidr.contains(&address).then(|| (address, subnet.gateway()))
     });
     let with_gateway: Vec<(Ipv4Addr, Ipv4Addr)> = with_gateway.collect();
-    let is_routed = container.run.as_ref().is_some_and(|run| input.local.routes_attempted.contains(run));
+    let is_routed = container.instance.as_ref().is_some_and(|instance| input.local.routes_attempted.contains(instance));
     Client {
         container: container.id.clone(),
         service: container.service.to_ascii_lowercase(),
@@ -115,28 +125,29 @@ fn container_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], contai
         addresses: with_gateway.iter().map(|(address, _)| *address).collect(),
         resolver_route: with_gateway.first().copied(),
         waits_for_routes: container.addresses.len() > 1 && !is_routed,
-        ..client(input, zones, inside, spec, service)
+        ..client(input, zones, cluster_ranges, spec, service)
     }
 }
 
 fn client(
     input: &Input<'_>,
     zones: &Zones,
-    inside: &[Ipv4Net],
+    cluster_ranges: &[Ipv4Net],
     spec: &DeploymentSpec,
     service: &ServiceSpec,
 ) -> Client {
     let networks = spec.networks_of(service);
     let scopes = || networks.iter().filter_map(|network| input.scopes.get(&network.scope));
-    let has_egress = scopes().any(|subnets| !subnets.own.internal);
+    let has_egress = scopes().any(|subnets| !subnets.local.internal);
     // The daemon queries the upstream server from the host, which can reach more than the container is allowed to.
     let may_reach = |address: Ipv4Addr| {
-        if inside.iter().any(|range| range.contains(&address)) {
-            return scopes().any(|subnets| subnets.contains(address) && subnets.own.gateway() != address);
+        if cluster_ranges.iter().any(|range| range.contains(&address)) {
+            return scopes().any(|subnets| subnets.contains(address) && subnets.local.gateway() != address);
         }
         has_egress && !address.is_loopback() && !address.is_unspecified()
     };
-    let named = service.container.dns.iter().filter_map(|text| text.parse::<IpAddr>().ok()).filter_map(ipv4);
+    let configured_servers =
+        service.container.dns.iter().filter_map(|text| text.parse::<IpAddr>().ok()).filter_map(ipv4);
     let links = service.container.links.iter();
     Client {
         deployment: spec.name.as_str().to_ascii_lowercase(),
@@ -144,7 +155,7 @@ fn client(
         links: links
             .map(|(service, alias)| (alias.to_ascii_lowercase(), service.as_str().to_ascii_lowercase()))
             .collect(),
-        upstreams: named
+        upstreams: configured_servers
             .filter(|address| may_reach(*address))
             .map(|address| SocketAddr::from((address, 53)))
             .take(3)

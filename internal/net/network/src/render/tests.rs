@@ -15,11 +15,11 @@ fn shop(web: ServiceSpec) -> TestCluster {
 fn host_network_inside_the_pool_is_neither_filtered_nor_routed() {
     let cluster = shop(service(2, "{}"));
     let ranges = |routes: &[&str]| {
-        let world = cluster.world(&Local {
+        let world = cluster.world(&LocalState {
             host_routes: routes.iter().map(|route| route.parse().unwrap()).collect(),
-            ..Local::default()
+            ..LocalState::default()
         });
-        format!("{:?} {:?}", world.policy.inside, world.mesh.unwrap().peers[0].ranges)
+        format!("{:?} {:?}", world.policy.cluster_ranges, world.mesh.unwrap().peers[0].ranges)
     };
     assert_eq!(ranges(&["10.0.0.0/8"]), "[10.244.0.0/22, 10.245.0.0/16] {10.244.1.0/24, 10.245.0.2/32}");
     assert_eq!(ranges(&["10.244.0.0/23"]), "[10.244.2.0/23, 10.245.0.0/16] {10.245.0.2/32}");
@@ -33,7 +33,10 @@ fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
         cluster.put(PortRoute { protocol: Protocol::Tcp, host_port, deployment, service, target: 80 });
     }
     let ports = cluster
-        .world(&Local { unavailable_ports: [((Protocol::Tcp, 2000), String::new())].into(), ..Local::default() })
+        .world(&LocalState {
+            unavailable_ports: [((Protocol::Tcp, 2000), String::new())].into(),
+            ..LocalState::default()
+        })
         .policy
         .ports;
     assert_eq!((ports.len(), ports[0].port), (MAX_PORT_RULES, 2001));
@@ -46,7 +49,7 @@ fn container_cannot_use_an_upstream_that_it_may_not_reach_itself() {
         2,
         r#"{"dns": ["127.0.0.1", "0.0.0.0", "10.245.0.2", "10.244.0.1", "10.244.0.66", "10.244.1.3", "192.0.2.53"]}"#,
     ));
-    let names = cluster.world(&Local::default()).names;
+    let names = cluster.world(&LocalState::default()).names;
     assert_eq!(
         format!("{:?}", names.client(cluster.address("shop-web-0")).unwrap().0.upstreams),
         "[10.244.1.3:53, 192.0.2.53:53]"
@@ -59,7 +62,7 @@ fn in_mesh(nodes: u8) -> TestCluster {
     cluster
 }
 
-fn peers(cluster: &TestCluster, local: &Local) -> Vec<Peer> {
+fn peers(cluster: &TestCluster, local: &LocalState) -> Vec<Peer> {
     cluster.world(local).mesh.map(|mesh| mesh.peers).unwrap_or_default()
 }
 
@@ -73,14 +76,14 @@ fn mesh_needs_two_recorded_nodes_and_its_ranges_are_unreachable_until_then() {
     for order in [[1, 2], [2, 1]] {
         let cluster = TestCluster::new(2, "10.244.0.0/16");
         for node in order {
-            let world = cluster.world(&Local::default());
+            let world = cluster.world(&LocalState::default());
             assert_eq!(
                 (world.mesh, format!("{:?}", world.unreachable).as_str()),
                 (None, "[10.244.0.0/16, 10.245.0.0/16]")
             );
             cluster.join_mesh(node, [node as u8; 32], &[]);
         }
-        assert_eq!(peers(&cluster, &Local::default()).len(), 1);
+        assert_eq!(peers(&cluster, &LocalState::default()).len(), 1);
     }
 }
 
@@ -100,9 +103,12 @@ fn a_peer_has_its_blocks_its_address_and_its_measured_mtu() {
     };
     let expected =
         MeshConfig { address: Ipv4Addr::new(10, 245, 0, 1), listen: Ipv4Addr::UNSPECIFIED.into(), peers: vec![peer] };
-    assert_eq!(cluster.world(&Local { mtus: [(NodeId(2), 1280)].into(), ..Local::default() }).mesh, Some(expected));
+    assert_eq!(
+        cluster.world(&LocalState { mtus: [(NodeId(2), 1280)].into(), ..LocalState::default() }).mesh,
+        Some(expected)
+    );
     set_address(&cluster, 2, "2001:db8::2");
-    let mesh = cluster.world(&Local::default()).mesh.unwrap();
+    let mesh = cluster.world(&LocalState::default()).mesh.unwrap();
     assert_eq!((mesh.listen, mesh.peers[0].mtu), (Ipv6Addr::UNSPECIFIED.into(), MTU));
 }
 
@@ -114,28 +120,32 @@ fn peers_exclude_removed_nodes_and_invalid_records_but_include_down_nodes() {
     let record = cluster.view().on_node::<MeshPeer>(NodeId(4)).next().unwrap().clone();
     cluster.put(MeshPeer { public_key: "c2hvcnQ=".to_owned(), ..record });
     cluster.set_state(5, NodeState::Down);
-    assert_eq!(Vec::from_iter(peers(&cluster, &Local::default()).iter().map(|peer| peer.node)), [NodeId(5)]);
+    assert_eq!(Vec::from_iter(peers(&cluster, &LocalState::default()).iter().map(|peer| peer.node)), [NodeId(5)]);
 }
 
 #[test]
 fn static_subnet_is_routed_to_the_last_responsive_node_that_allocated_it() {
     let cluster = in_mesh(3);
     let fixed: Ipv4Net = "172.28.0.0/24".parse().unwrap();
-    let owners = |local: &Local| -> Vec<u64> {
+    let owners = |local: &LocalState| -> Vec<u64> {
         peers(&cluster, local).iter().filter(|peer| peer.ranges.contains(&fixed)).map(|peer| peer.node.0).collect()
     };
     for node in [3, 2] {
         cluster.allocate(node, &scope("shop/a"), &fixed_network("172.28.0.0/24")).unwrap();
-        assert_eq!(owners(&Local::default()), [node]);
+        assert_eq!(owners(&LocalState::default()), [node]);
     }
     cluster.set_state(2, NodeState::Unreachable);
-    assert_eq!(owners(&Local::default()), [3]);
-    let world = cluster.world(&Local::default());
-    assert!(world.policy.inside.contains(&fixed) && world.unreachable.contains(&fixed));
+    assert_eq!(owners(&LocalState::default()), [3]);
+    let world = cluster.world(&LocalState::default());
+    assert!(world.policy.cluster_ranges.contains(&fixed) && world.unreachable.contains(&fixed));
 
-    let in_lan = Local { host_routes: vec!["172.28.0.0/16".parse().unwrap()], ..Local::default() };
+    let in_lan = LocalState { host_routes: vec!["172.28.0.0/16".parse().unwrap()], ..LocalState::default() };
     let world = cluster.world(&in_lan);
-    assert!(owners(&in_lan).is_empty() && !world.policy.inside.contains(&fixed) && !world.unreachable.contains(&fixed));
+    assert!(
+        owners(&in_lan).is_empty()
+            && !world.policy.cluster_ranges.contains(&fixed)
+            && !world.unreachable.contains(&fixed)
+    );
 }
 
 #[test]
@@ -145,7 +155,7 @@ fn bridge_allows_only_its_own_networks_subnets_on_cluster_members() {
         cluster.allocate(node, &scope(name), &Default::default()).unwrap();
     }
     let opened = || {
-        let bridges = cluster.world(&Local::default()).policy.bridges;
+        let bridges = cluster.world(&LocalState::default()).policy.bridges;
         assert_eq!(Vec::from_iter(bridges.keys()), [&scope("shop/a").bridge_name()]);
         format!("{:?}", bridges.values().next().unwrap().remote_subnets)
     };
@@ -157,33 +167,34 @@ fn bridge_allows_only_its_own_networks_subnets_on_cluster_members() {
 #[test]
 fn only_a_running_container_with_several_networks_gets_routes_and_waits_for_them() {
     let cluster = shop(service(2, r#"{"networks": {"a": {}, "b": {}}}"#));
-    let run = Run { container: "c".to_owned(), started_at_ms: 1, namespace: String::new() };
+    let run = ContainerInstance { container: "c".to_owned(), started_at_ms: 1, namespace: String::new() };
     let address = |network: &str, address: &str| (scope(network).engine_name(), address.parse().ok());
     let container = LocalContainer {
         addresses: [address("shop/a", "10.244.0.2"), address("shop/b", "10.244.0.66")].into(),
-        run: Some(run.clone()),
+        instance: Some(run.clone()),
         ..cluster.container("shop-web-0")
     };
-    let local = |container| Local { containers: Some(vec![container]), ..Local::default() };
+    let local = |container| LocalState { containers: Some(vec![container]), ..LocalState::default() };
     let routes = |container| format!("{:?}", cluster.world(&local(container)).container_routes.get(&run));
     assert_eq!(routes(container.clone()), "Some([(10.244.0.1, [10.244.1.0/26]), (10.244.0.65, [10.244.1.64/26])])");
-    assert_eq!(routes(LocalContainer { run: None, ..container.clone() }), "None");
+    assert_eq!(routes(LocalContainer { instance: None, ..container.clone() }), "None");
     assert_eq!(
         routes(LocalContainer { addresses: [address("shop/a", "10.244.0.2")].into(), ..container.clone() }),
         "None"
     );
 
-    let waits =
-        |local: &Local| cluster.world(local).names.client(Ipv4Addr::new(10, 244, 0, 2)).unwrap().0.waits_for_routes;
+    let waits = |local: &LocalState| {
+        cluster.world(local).names.client(Ipv4Addr::new(10, 244, 0, 2)).unwrap().0.waits_for_routes
+    };
     assert!(waits(&local(container.clone())));
-    assert!(!waits(&Local { routes_attempted: [run.clone()].into(), ..local(container) }));
+    assert!(!waits(&LocalState { routes_attempted: [run.clone()].into(), ..local(container) }));
 }
 
 #[test]
 fn dns_clients_come_from_the_store_until_docker_has_listed_them() {
     let cluster = shop(service(1, "{}"));
     let client_replica = |containers| {
-        let names = cluster.world(&Local { containers, ..Local::default() }).names;
+        let names = cluster.world(&LocalState { containers, ..LocalState::default() }).names;
         names.client(cluster.address("shop-web-0")).unwrap().0.replica.clone()
     };
     assert_eq!([client_replica(None), client_replica(Some(Vec::new()))], ["shop-web-0", ""]);

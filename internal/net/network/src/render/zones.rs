@@ -32,11 +32,11 @@ type SuspectOrLostNodes = BTreeMap<NodeId, Reachability>;
 pub(crate) struct Zones {
     view: View,
     suspect_or_lost: SuspectOrLostNodes,
-    by_scope: BTreeMap<NetworkScope, Rendered>,
+    by_scope: BTreeMap<NetworkScope, CachedZone>,
 }
 
-struct Rendered {
-    own: Subnet,
+struct CachedZone {
+    local: Subnet,
     remote: Vec<Ipv4Net>,
     zone: Arc<Zone>,
 }
@@ -47,24 +47,25 @@ impl Zones {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&NetworkScope, &Arc<Zone>)> {
-        self.by_scope.iter().map(|(scope, rendered)| (scope, &rendered.zone))
+        self.by_scope.iter().map(|(scope, cached)| (scope, &cached.zone))
     }
 
     /// `specs` are the specs of all active revisions.
     pub(super) fn update(&mut self, input: &Input<'_>, specs: &[&DeploymentSpec]) {
         self.drop_outdated(input);
         let missing = input.scopes.iter().filter(|(scope, _)| !self.by_scope.contains_key(**scope));
-        let mut fresh: BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)> = missing
-            .map(|(scope, subnets)| (*scope, (subnets, Zone::new(subnets.own.cidr, subnets.own.internal))))
+        let mut new_zones: BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)> = missing
+            .map(|(scope, subnets)| (*scope, (subnets, Zone::new(subnets.local.cidr, subnets.local.internal))))
             .collect();
         for spec in specs {
-            if fresh.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
-                add_services(input, &self.suspect_or_lost, spec, &mut fresh);
+            if new_zones.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
+                add_services(input, &self.suspect_or_lost, spec, &mut new_zones);
             }
         }
-        for (scope, (subnets, zone)) in fresh {
-            let rendered = Rendered { own: subnets.own.clone(), remote: subnets.remote.clone(), zone: Arc::new(zone) };
-            self.by_scope.insert(scope.clone(), rendered);
+        for (scope, (subnets, zone)) in new_zones {
+            let cached =
+                CachedZone { local: subnets.local.clone(), remote: subnets.remote.clone(), zone: Arc::new(zone) };
+            self.by_scope.insert(scope.clone(), cached);
         }
     }
 
@@ -76,9 +77,9 @@ impl Zones {
             self.by_scope.clear();
         }
         let changed = input.view.deployments_changed_since(&self.view);
-        self.by_scope.retain(|scope, rendered| {
+        self.by_scope.retain(|scope, cached| {
             let Some(subnets) = input.scopes.get(scope) else { return false };
-            let has_same_subnets = *subnets.own == rendered.own && subnets.remote == rendered.remote;
+            let has_same_subnets = *subnets.local == cached.local && subnets.remote == cached.remote;
             let is_relevant =
                 |deployment| may_join(&self.view, deployment, scope) || may_join(input.view, deployment, scope);
             has_same_subnets && !changed.iter().any(is_relevant)
@@ -172,7 +173,7 @@ fn replica(
         serving: observed.and_then(|observed| locate(observed, observed.serving(desired)?.1)),
         starting: observed.and_then(|observed| locate(observed, &observed.starting_endpoints)),
         hostname: hostname.map(|text| {
-            jaco_types::Placeholder::fill(text, |placeholder| placeholder.value(desired, 0)).to_ascii_lowercase()
+            jaco_types::Placeholder::expand(text, |placeholder| placeholder.value(desired, 0)).to_ascii_lowercase()
         }),
     }
 }

@@ -19,10 +19,10 @@ pub(super) fn abort(containers: &[&str]) {
             continue;
         }
         // The PID may have been reused, so check again after opening the pidfd.
-        let opened = pidfd_open(pid, PidfdFlags::empty());
+        let pidfd = pidfd_open(pid, PidfdFlags::empty());
         if is_starting_command(pid, containers) {
             // This fails if the process has already exited.
-            kill(pid, opened).unwrap_or_default();
+            kill(pid, pidfd).unwrap_or_default();
         }
     }
 }

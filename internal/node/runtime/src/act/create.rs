@@ -50,9 +50,9 @@ impl StepRunner {
             body.image = view.with_late_pin(names, stored).container.engine_image();
         }
         self.clear_command(job, &mut body).await?;
-        let mut own_files = Vec::from_iter(addressing.resolv_conf.clone());
+        let mut managed_files = Vec::from_iter(addressing.resolv_conf.clone());
         for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
-            own_files.extend(mount.source.name().map(str::to_owned));
+            managed_files.extend(mount.source.name().map(str::to_owned));
             body.host.file_systems.mounts.get_or_insert_default().push(mount);
         }
         body.stdin_once = target.one_off.is_some();
@@ -67,7 +67,7 @@ impl StepRunner {
             }
         }
         if self.engine.has_selinux().await.map_err(|error| step_error(job, &error))? {
-            container::selinux::label(&mut body.host.file_systems, &own_files);
+            container::selinux::label(&mut body.host.file_systems, &managed_files);
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,
@@ -79,8 +79,8 @@ impl StepRunner {
             if let Err(error) = self.engine.connect(&network, &id, endpoint).await {
                 // A container that lacks one of its networks is unusable. The next attempt creates a new one.
                 let kept = target.volumes.values().cloned().collect();
-                if let Err(left) = self.engine.remove(&id, &kept).await {
-                    tracing::warn!(replica = %job.id, error = %left, "cannot remove a partially created container");
+                if let Err(remove_error) = self.engine.remove(&id, &kept).await {
+                    tracing::warn!(replica = %job.id, error = %remove_error, "cannot remove a partially created container");
                 }
                 return Err(step_error(job, &error));
             }

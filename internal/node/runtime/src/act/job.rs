@@ -60,8 +60,10 @@ impl Target {
     /// settings that would conflict with the service's own containers.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
         if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
-            let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));
-            Arc::make_mut(&mut spec).fill_templates(&self.desired.service, first.as_ref().unwrap_or(&self.desired));
+            let first_replica =
+                (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));
+            Arc::make_mut(&mut spec)
+                .expand_templates(&self.desired.service, first_replica.as_ref().unwrap_or(&self.desired));
         }
         let Some(run) = &self.one_off else { return spec };
         if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {

@@ -39,7 +39,7 @@ impl StepRunner {
         let name = deployment.engine_volume(key);
         let spec = deployment.volumes.get(key).cloned().unwrap_or_default();
         let reject = |reason: UnusableVolume| Err(UserError::from(reason));
-        let _writing = self.files.writing.lock(&name).await;
+        let _writing = self.files.write_locks.lock(&name).await;
         match self.engine.volume(&name).await? {
             Some(_) if spec.external => return Ok(Ok(())),
             Some(found) => {
@@ -56,9 +56,12 @@ impl StepRunner {
         {
             return Ok(Err(error));
         }
-        let own = [(label::CLUSTER_ID, cluster_id.to_owned()), (label::DEPLOYMENT, deployment.name.to_string())];
-        let own = own.into_iter().chain(spec.project.map(|project| (label::PROJECT_PATH, project.path)));
-        let labels = spec.labels.into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect();
+        let managed_labels =
+            [(label::CLUSTER_ID, cluster_id.to_owned()), (label::DEPLOYMENT, deployment.name.to_string())];
+        let managed_labels =
+            managed_labels.into_iter().chain(spec.project.map(|project| (label::PROJECT_PATH, project.path)));
+        let labels =
+            spec.labels.into_iter().chain(managed_labels.map(|(key, value)| (key.to_owned(), value))).collect();
         self.engine.create_volume(NewVolume { name, labels, options: Some(spec.driver_opts) }).await.map(Ok)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{ContainerSpec, Logging, Mount, NetworkMode, ServiceName, VolumeName, volume_name};
 
-use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, peer_container};
+use super::{ANNOTATIONS_API, CreateError, CreateInput, SUBPATH_API, peer_container};
 use crate::engine::{
     CgroupNamespace, FileSystems, HostSettings, LogSettings, MountSource, Namespaces, NetworkSettings, NewMount,
     Privileges, Propagation,
@@ -19,7 +19,7 @@ const MAX_LOG_FILES: (&str, &str) = ("max-file", "3");
 /// Uses one clock for TCP timestamps instead of a per-destination offset. Two addresses may be redirected to the same
 /// replica, which would otherwise mistake a new connection for a delayed packet of an earlier one and refuse it (ADR
 /// 27).
-const TIMESTAMPS: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
+const TCP_TIMESTAMPS_SYSCTL: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
 
 /// Only Docker clients understand this option. The Docker daemon expects lists of masked paths instead.
 const UNCONFINED_SYSTEM_PATHS: &str = "systempaths=unconfined";
@@ -34,7 +34,7 @@ pub(super) fn config(input: CreateInput<'_>, omitted: &mut Vec<&'static str>) ->
         resources: spec.resources.clone(),
         ulimits: spec.ulimits.clone().into_iter().collect(),
         runtime: spec.runtime.clone(),
-        annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
+        annotations: if input.api >= ANNOTATIONS_API { spec.annotations.clone() } else { BTreeMap::new() },
         init: spec.init,
         log: Some(log(spec.logging.as_ref())),
         // Only the runtime restarts containers. Docker would also restart a replica that was rescheduled to another
@@ -101,8 +101,8 @@ fn privileges(spec: &ContainerSpec) -> Privileges {
 
 fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {
     let mut sysctls = spec.sysctls.clone();
-    let (name, value) = TIMESTAMPS;
-    let is_set = sysctls.keys().any(|own| own.replace('/', ".") == name);
+    let (name, value) = TCP_TIMESTAMPS_SYSCTL;
+    let is_set = sysctls.keys().any(|key_name| key_name.replace('/', ".") == name);
     if spec.network_mode == NetworkMode::Networks && !is_set {
         sysctls.insert(name.to_owned(), value.to_owned());
     }
@@ -111,8 +111,8 @@ fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {
 
 /// Returns the mount of the `resolv.conf` that points to the node's resolver, unless the compose file mounts its own.
 fn resolv_conf(input: CreateInput<'_>) -> Option<NewMount> {
-    let has_own = input.service.container.mounts.iter().any(|mount| mount.target() == RESOLV_CONF);
-    if has_own {
+    let is_overridden = input.service.container.mounts.iter().any(|mount| mount.target() == RESOLV_CONF);
+    if is_overridden {
         return None;
     }
     Some(NewMount {
@@ -185,12 +185,12 @@ fn mounts(
     for mount in &input.service.container.mounts {
         match mount {
             Mount::Volume { source, target, read_only, nocopy, subpath } => {
-                if subpath.is_some() && input.api < SUBPATH {
+                if subpath.is_some() && input.api < SUBPATH_API {
                     // Without the subpath the container would see the whole volume, which is worse than not starting it.
                     omitted.push("volumes.subpath");
                     return Err(CreateError::EngineTooOld {
                         field: "volumes.subpath",
-                        needed: SUBPATH,
+                        needed: SUBPATH_API,
                         found: input.api,
                     });
                 }

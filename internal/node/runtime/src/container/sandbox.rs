@@ -45,7 +45,7 @@ pub struct SandboxContainer<'a> {
 
 pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> NewContainer {
     let SandboxContainer { service, user, .. } = sandbox;
-    let own = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
+    let user_variables = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
     let variables = service.environment.iter().map(|(name, value)| format!("{name}={value}"));
     // An image could set this label, and the runtime would mistake the container for a replica.
     let labels = sandbox.labels.clone().into_iter().chain([(label::REPLICA_ID, String::new())]);
@@ -54,7 +54,7 @@ pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> 
         hostname: Some("sandbox".to_owned()),
         user: Some(format!("{user}:{user}")),
         working_dir: Some("/".to_owned()),
-        environment: Some(variables.chain(own).collect()),
+        environment: Some(variables.chain(user_variables).collect()),
         entrypoint: Some(sandbox.entrypoint.iter().chain(service.command.iter().flatten()).cloned().collect()),
         healthcheck: Some(HealthCheck { test: HealthTest::None, ..Default::default() }),
         labels: labels.map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -69,12 +69,12 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
     let limit = |name: &str, value| (name.to_owned(), Ulimit { soft: value, hard: value });
     let runtime_processes = if template.runtime.is_some() { RUNTIME_PROCESSES } else { 0 };
     // Docker would otherwise create a volume without a size limit for each one that the image declares.
-    let small = image_volumes
+    let small_mounts = image_volumes
         .iter()
         .map(|path| path.trim_end_matches('/'))
         .chain(["/var/tmp"])
         .map(|path| (path, SMALL_TMPFS_BYTES));
-    let sizes = small.chain([("/tmp", template.tmp_bytes), (HOME, template.home_bytes)]);
+    let sizes = small_mounts.chain([("/tmp", template.tmp_bytes), (HOME, template.home_bytes)]);
     let tmpfs =
         |(path, bytes): (&str, u64)| (path.to_owned(), format!("exec,size={bytes},uid={user},gid={user},mode=0755"));
     let log_options = [("max-size", "2m"), ("max-file", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -7,12 +7,12 @@ use crate::engine::{FileSystems, MountSource, NewMount};
 
 /// Converts the bind mounts of `managed_files` to the short syntax with `z`, the shared label, because replicas share
 /// files. Other host paths are not relabeled, since that could lock out the host's own processes.
-pub(crate) fn label(file_systems: &mut FileSystems, own: &[String]) {
+pub(crate) fn label(file_systems: &mut FileSystems, managed_files: &[String]) {
     let short_form = |mount: &NewMount| {
         let NewMount { source: MountSource::Bind { path, .. }, target, read_only } = mount else { return None };
         let access = if *read_only == Some(true) { "ro" } else { "rw" };
-        let fits = own.contains(path) && !path.contains(':') && !target.contains(':');
-        fits.then(|| format!("{path}:{target}:{access},z"))
+        let can_relabel = managed_files.contains(path) && !path.contains(':') && !target.contains(':');
+        can_relabel.then(|| format!("{path}:{target}:{access},z"))
     };
     let mut binds = Vec::new();
     if let Some(mounts) = &mut file_systems.mounts {

@@ -35,13 +35,13 @@ const NEW: ApiVersion = ApiVersion(1, 50);
 #[test]
 fn jaco_labels_take_precedence_and_user_labels_are_kept() {
     let service = service(|spec| {
-        spec.labels = [("mine", "1"), (label::CLUSTER_ID, "forged"), (label::LEFT_VOLUMES, "forged")]
+        spec.labels = [("mine", "1"), (label::CLUSTER_ID, "forged"), (label::LEFTOVER_VOLUMES, "forged")]
             .map(|(k, v)| (k.to_owned(), v.to_owned()))
             .into();
     });
     let labels = request(&service, OLD).unwrap().body.labels;
     assert_eq!(labels["mine"], "1");
-    assert_eq!(labels[label::LEFT_VOLUMES], "");
+    assert_eq!(labels[label::LEFTOVER_VOLUMES], "");
     assert_eq!(labels[label::CLUSTER_ID], "c1");
     assert_eq!(labels[label::REPLICA_ID], "shop-web-0");
     assert_eq!(labels[label::RAFT_INDEX], "7");

@@ -16,7 +16,7 @@ pub enum ProcessState {
     /// Paused by a user, or for a backup.
     Paused,
     /// Restarting, stopping or being removed.
-    Changing,
+    Transitioning,
     /// Exited.
     Exited,
     /// The engine could not remove it.
@@ -76,14 +76,14 @@ pub struct Container {
     /// The host path of the daemon's file that is mounted as `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
     /// IDs of the containers whose namespaces this one shares.
-    pub shares: Vec<String>,
+    pub namespace_peers: Vec<String>,
     /// The mount sources that outlive the container: host paths and named volumes.
     pub sources: BTreeSet<String>,
     /// Anonymous volumes, by mount path.
-    pub anonymous: BTreeMap<String, String>,
+    pub anonymous_volumes: BTreeMap<String, String>,
     /// Anonymous volumes of the replica's earlier containers that this one does not mount, by their former mount path.
     pub unmounted_volumes: BTreeMap<String, String>,
-    /// Whether the container uses `volumes_from`, so some volumes in `anonymous` may belong to another container.
+    /// Whether the container uses `volumes_from`, so some volumes in `anonymous_volumes` may belong to another container.
     pub has_volumes_from: bool,
     /// False with the logging driver `none`.
     pub has_log: bool,
@@ -110,24 +110,24 @@ pub struct ContainerFiles {
     /// Whether the container has modified its copy of a project file, which turns the copy into data.
     pub has_changed_copy: bool,
     /// Project files that were not updated, because a container had modified them.
-    pub kept: Vec<String>,
+    pub preserved_files: Vec<String>,
 }
 
 impl Container {
     /// Returns the anonymous volumes that the container mounts or tracks, by mount path.
     pub fn kept_volumes(&self) -> BTreeMap<&String, &String> {
-        self.unmounted_volumes.iter().chain(&self.anonymous).collect()
+        self.unmounted_volumes.iter().chain(&self.anonymous_volumes).collect()
     }
 
     /// Returns the names of the anonymous volumes and recorded files that the container mounts.
     pub fn anonymous_data(&self) -> impl Iterator<Item = &String> {
-        self.anonymous.values().chain(&self.files.copy_names)
+        self.anonymous_volumes.values().chain(&self.files.copy_names)
     }
 
     /// Whether the container mounts any of these volumes. A file is identified by its directory.
     pub fn mounts_any(&self, volumes: &BTreeSet<String>) -> bool {
         let files = self.files.copies.iter().filter_map(|directory| directory.to_str());
-        let mut mounted = self.sources.iter().chain(self.anonymous.values()).map(String::as_str).chain(files);
+        let mut mounted = self.sources.iter().chain(self.anonymous_volumes.values()).map(String::as_str).chain(files);
         mounted.any(|source| volumes.contains(source))
     }
 
@@ -140,7 +140,7 @@ impl Container {
     pub fn is_up(&self) -> bool {
         match self.state {
             ProcessState::Running | ProcessState::Paused => true,
-            ProcessState::Created | ProcessState::Changing | ProcessState::Exited | ProcessState::Dead => false,
+            ProcessState::Created | ProcessState::Transitioning | ProcessState::Exited | ProcessState::Dead => false,
         }
     }
 }

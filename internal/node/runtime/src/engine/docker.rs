@@ -129,8 +129,8 @@ impl Engine for DockerEngine {
     fn has_selinux(&self) -> Call<'_, bool> {
         async move {
             let docker = self.client().await?;
-            if let Some(known) = *self.has_selinux.read().unwrap_or_else(std::sync::PoisonError::into_inner) {
-                return Ok(known);
+            if let Some(cached) = *self.has_selinux.read().unwrap_or_else(std::sync::PoisonError::into_inner) {
+                return Ok(cached);
             }
             let options = self.with_timeout("info", SHORT_TIMEOUT, docker.info()).await?.security_options;
             let found = options.into_iter().flatten().any(|option| option.starts_with("name=selinux"));

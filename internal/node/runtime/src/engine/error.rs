@@ -106,9 +106,9 @@ impl EngineError {
     /// Whether a pull failed because the registry credentials are missing or wrong.
     pub fn is_auth_failure(&self) -> bool {
         // GHCR only reports `denied`. Elsewhere in a message, that word can also refer to files and sockets.
-        let is_bare = |message: &str| message.lines().any(|line| line.rsplit(": ").next() == Some("denied"));
+        let is_bare_denied = |message: &str| message.lines().any(|line| line.rsplit(": ").next() == Some("denied"));
         self.is_rejection_with(&AUTH_ERRORS)
-            || matches!(self, EngineError::Rejected { message, .. } if is_bare(message))
+            || matches!(self, EngineError::Rejected { message, .. } if is_bare_denied(message))
     }
 
     /// Whether a create or start call failed because of the container's settings, so a retry will fail too.
@@ -116,13 +116,13 @@ impl EngineError {
         self.is_rejection_with(&INVALID_CONTAINER_ERRORS)
     }
 
-    fn is_rejection_with(&self, parts: &[&str]) -> bool {
+    fn is_rejection_with(&self, substrings: &[&str]) -> bool {
         match self {
             EngineError::Rejected { message, .. }
             | EngineError::Conflict { message }
             | EngineError::NotFound { message } => {
                 let message = message.to_lowercase();
-                parts.iter().any(|part| message.contains(part))
+                substrings.iter().any(|part| message.contains(part))
             }
             EngineError::Unreachable { .. } | EngineError::Timeout { .. } | EngineError::Invalid { .. } => false,
         }

@@ -90,20 +90,20 @@ pub struct State {
     /// Whether commands never exit.
     pub execs_never_exit: bool,
     /// Provides the usage counters of containers.
-    pub counters: Option<CountersOf>,
+    pub counters: Option<CountersFn>,
     /// Simulates helper containers. Without it, none can start.
-    pub helper: Option<HelperOn>,
+    pub helper: Option<HelperFn>,
     /// The input and output of the next helper container that mounts no volume.
     pub freezer: Option<StartedExec>,
     history: EngineHistory,
-    next: u64,
+    next_id: u64,
 }
 
 /// Returns the usage counters of the container with this ID, or `None` if it is not running.
-pub type CountersOf = Box<dyn Fn(&str) -> Option<Counters> + Send>;
+pub type CountersFn = Box<dyn Fn(&str) -> Option<Counters> + Send>;
 
 /// Returns the input and output of a helper container that mounts this volume.
-pub type HelperOn = Box<dyn Fn(&mut Volume) -> StartedExec + Send>;
+pub type HelperFn = Box<dyn Fn(&mut Volume) -> StartedExec + Send>;
 
 /// An in-memory container engine.
 pub struct FakeEngine {
@@ -160,7 +160,7 @@ impl FakeEngine {
     }
 
     /// Takes the engine down. With `stop_all`, it stops its containers first.
-    pub fn go_down(&self, stop_all: bool) {
+    pub fn shut_down(&self, stop_all: bool) {
         let names: Vec<String> =
             self.state().containers.values().filter(|c| c.is_up()).map(|container| container.name.clone()).collect();
         if stop_all {
@@ -173,7 +173,7 @@ impl FakeEngine {
     }
 
     /// Brings the engine back up, as after a restart.
-    pub fn come_back(&self) {
+    pub fn restart(&self) {
         let mut state = self.state();
         state.down = false;
         state.history = EngineHistory { started_at_ms: Some(self.clock.now_ms()), signals: Vec::new() };
@@ -215,7 +215,7 @@ fn unsupported<'a, T>() -> Call<'a, T> {
 }
 
 fn mounts(container: &Container, volume: &str) -> bool {
-    container.sources.iter().chain(container.anonymous.values()).any(|own| own == volume)
+    container.sources.iter().chain(container.anonymous_volumes.values()).any(|source| source == volume)
 }
 
 impl State {

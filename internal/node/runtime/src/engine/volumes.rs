@@ -41,7 +41,7 @@ pub trait EngineVolumes {
     /// Removes a volume that no container mounts. Succeeds if it does not exist.
     fn remove_volume<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Returns the IDs of all containers that mount a volume, including unmanaged ones.
-    fn containers_on<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>>;
+    fn containers_mounting<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>>;
     /// Returns the values of this label on volumes and on containers that mount a volume. Cluster-managed containers
     /// are excluded, because they inherit the labels of their images.
     fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>>;

@@ -14,13 +14,13 @@ pub(crate) enum HookError {
     #[error("{kind} command {number} exited with code {code}")]
     Exited { kind: &'static str, number: usize, code: i64 },
     #[error("cannot run {kind} command {number}: {error}")]
-    NotRun { kind: &'static str, number: usize, error: EngineError },
-    #[error("{kind} command {number} timed out after {} s", limit.as_secs())]
-    TimedOut { kind: &'static str, number: usize, limit: Duration },
+    ExecFailed { kind: &'static str, number: usize, error: EngineError },
+    #[error("{kind} command {number} timed out after {} s", timeout.as_secs())]
+    TimedOut { kind: &'static str, number: usize, timeout: Duration },
     #[error("cannot check whether the pre_backup command of an earlier backup has exited: {0}")]
-    EarlierUnknown(EngineError),
+    PreviousStatusUnknown(EngineError),
     #[error("the pre_backup command of an earlier backup is still running")]
-    EarlierStillRunning,
+    PreviousStillRunning,
 }
 
 impl From<HookError> for UserError {

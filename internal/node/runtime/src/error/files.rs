@@ -20,7 +20,7 @@ pub(crate) enum FileError {
     #[error("{0}")]
     Decryption(String),
     #[error("project files are unavailable: this runtime has no blob store")]
-    NoBlobs,
+    NoBlobStore,
     #[error("{path} is not a regular file on this node")]
     NotRegularFile { path: String },
     #[error(
@@ -29,7 +29,7 @@ pub(crate) enum FileError {
     )]
     ExistingData { path: String },
     #[error("volume {volume} has not been fully copied to this node yet")]
-    NotArrived { volume: String },
+    TransferIncomplete { volume: String },
     #[error("volume {volume} was moved, and the service has no replica on this node")]
     MovedAway { volume: String },
 }
@@ -103,7 +103,7 @@ mod tests {
     fn only_existing_data_is_a_permanent_error() {
         let is_permanent = |error: FileError| UserError::from(error).details.contains_key(PERMANENT_DETAIL);
         assert!(is_permanent(FileError::ExistingData { path: "./db".to_owned() }));
-        assert!(!is_permanent(FileError::NotArrived { volume: "db".to_owned() }));
+        assert!(!is_permanent(FileError::TransferIncomplete { volume: "db".to_owned() }));
     }
 
     #[test]

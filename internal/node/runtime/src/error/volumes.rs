@@ -128,11 +128,11 @@ impl From<UnusableVolume> for UserError {
 /// Why a container's data is unavailable on this node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MissingData {
-    /// The local copy is outdated or missing, as reported by [`jaco_types::VolumeCopy::objection`].
-    #[error("{objection}")]
-    InvalidCopy { objection: String },
-    #[error("volume {volume} is on another node; {ways_out}")]
-    Elsewhere { volume: String, ways_out: String },
+    /// The local copy is outdated or missing, as reported by [`jaco_types::VolumeCopy::reason`].
+    #[error("{reason}")]
+    InvalidCopy { reason: String },
+    #[error("volume {volume} is on another node; {recovery_options}")]
+    OnOtherNode { volume: String, recovery_options: String },
     /// The node was restored from a snapshot, and no operator has accepted its data yet.
     #[error("{}", NodeMark::data_waits_message(hostname))]
     RestoredFromSnapshot { hostname: String },

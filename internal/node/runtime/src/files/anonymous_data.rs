@@ -20,43 +20,44 @@ impl Files {
     /// Updates the records of one container's data.
     pub(crate) async fn report_data_mounts(&self, data_mounts: &DataMounts) -> Result<(), UserError> {
         let layout = &self.options.layout;
-        let first = |name: &str, data: OwnedData| {
+        let initial_record = |name: &str, data: OwnedData| {
             let owner = data_mounts.owner(data);
             let copy = VolumeCopy::unnamed(name.to_owned(), self.node, data_mounts.deployment.clone(), owner);
             VolumeCopy { is_written: true, ..copy }
         };
         for (path, name) in &data_mounts.mounted {
-            let _writing = self.writing.lock(name).await;
+            let _lock = self.write_locks.lock(name).await;
             let location = Location::Volume(name.clone());
             let state_file = StateFile::read(layout, &location).await?;
             if let Some(state_file) = state_file.filter(|state_file| data_mounts.is_up && state_file.look.is_some()) {
                 StateFile { look: None, ..state_file }.write(layout, &location).await?;
             }
-            self.report_own(data_mounts, first(name, OwnedData::AnonymousVolume(path.clone())).attached()).await?;
+            self.report_record(data_mounts, initial_record(name, OwnedData::AnonymousVolume(path.clone())).attached())
+                .await?;
         }
         for (path, name) in &data_mounts.unmounted {
-            let _writing = self.writing.lock(name).await;
-            self.report_own(data_mounts, first(name, OwnedData::AnonymousVolume(path.clone()))).await?;
+            let _lock = self.write_locks.lock(name).await;
+            self.report_record(data_mounts, initial_record(name, OwnedData::AnonymousVolume(path.clone()))).await?;
         }
         for directory in &data_mounts.files {
             let Some((name, path)) = self.name_changed_file(data_mounts, directory).await? else { continue };
-            let _writing = self.writing.lock(&name).await;
-            self.report_own(data_mounts, first(&name, OwnedData::File(path)).attached()).await?;
+            let _lock = self.write_locks.lock(&name).await;
+            self.report_record(data_mounts, initial_record(&name, OwnedData::File(path)).attached()).await?;
         }
         for directory in &data_mounts.orphaned_files {
             let Some((name, path)) = self.name_changed_file(data_mounts, directory).await? else { continue };
-            let _writing = self.writing.lock(&name).await;
-            self.report_own(data_mounts, first(&name, OwnedData::File(path))).await?;
+            let _lock = self.write_locks.lock(&name).await;
+            self.report_record(data_mounts, initial_record(&name, OwnedData::File(path))).await?;
             // Park the file (store it under its record name), because it belongs to no replica's directory.
             self.move_file(directory, &layout.parked_file(&name)).await?;
         }
         Ok(())
     }
 
-    async fn report_own(&self, data_mounts: &DataMounts, own: VolumeCopy) -> Result<(), UserError> {
+    async fn report_record(&self, data_mounts: &DataMounts, reported: VolumeCopy) -> Result<(), UserError> {
         let view = self.store.view();
-        let name = own.volume.clone();
-        let Some(record) = data_mounts.record(view.copy_on(&name, self.node), own) else { return Ok(()) };
+        let name = reported.volume.clone();
+        let Some(record) = data_mounts.record(view.copy_on(&name, self.node), reported) else { return Ok(()) };
         // The container and its volume may have been removed in the meantime.
         if record.is_file() || self.engine.volume(&name).await?.is_some() {
             self.commit_record(&view, &name, Some(record)).await?;
@@ -85,14 +86,15 @@ impl Files {
         let view = self.store.view();
         let mut result = Ok(());
         for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| copy.owner().is_some() && !copy.is_file()) {
-            let mounts_it = |data_mounts: &&DataMounts| data_mounts.mounted.values().any(|own| *own == copy.volume);
-            let users = Vec::from_iter(all_mounts.iter().filter(mounts_it));
+            let mounts_volume =
+                |data_mounts: &&DataMounts| data_mounts.mounted.values().any(|reported| *reported == copy.volume);
+            let users = Vec::from_iter(all_mounts.iter().filter(mounts_volume));
             let is_wanted = |replica: &ReplicaDesired| {
                 view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_mounted_by(spec, replica))
             };
             let is_mounted = !users.is_empty();
-            let is_awaited = || !copy.writers.is_empty() && view.on_node::<ReplicaDesired>(self.node).any(is_wanted);
-            let is_needed = is_mounted || is_awaited();
+            let is_expected = || !copy.writers.is_empty() && view.on_node::<ReplicaDesired>(self.node).any(is_wanted);
+            let is_needed = is_mounted || is_expected();
             if !users.iter().any(|data_mounts| data_mounts.is_up) {
                 result = result.and(self.measure_volume(&copy.volume, is_needed).await);
             }
@@ -105,15 +107,15 @@ impl Files {
         let layout = &self.options.layout;
         let location = Location::Volume(name.to_owned());
         if self.engine.volume(name).await?.is_none() {
-            return if is_needed { Ok(()) } else { self.forget_unwritten(name).await };
+            return if is_needed { Ok(()) } else { self.delete_unwritten_record(name).await };
         }
-        let is_busy = || self.volume_commands.try_lock(name).is_none();
+        let is_busy = || self.command_locks.try_lock(name).is_none();
         let before = StateFile::read(layout, &location).await?.unwrap_or_default();
-        let is_known = before.look.is_some_and(|measurement| is_needed || !measurement.is_empty);
+        let is_measured = before.look.is_some_and(|measurement| is_needed || !measurement.is_empty);
         // A copy imported from Compose must survive until its first apply.
         let awaits_first_apply = before.is_from_compose;
         let is_incomplete = !before.phase.has_content() || before.restore_pending;
-        if is_known || awaits_first_apply || is_incomplete || is_busy() {
+        if is_measured || awaits_first_apply || is_incomplete || is_busy() {
             return Ok(());
         }
         // Measure without a lock, to avoid delaying a start or making a command fail.
@@ -121,7 +123,7 @@ impl Files {
         let mut usage = tokio::time::timeout(MEASURE_TIMEOUT, helper.measure(0)).await.ok().transpose()?;
         // A removal holds the lock until no container mounts the volume, so waiting for it while the helper is running
         // would deadlock.
-        let Some(writing) = self.writing.try_lock(name) else { return Ok(()) };
+        let Some(write_lock) = self.write_locks.try_lock(name) else { return Ok(()) };
         if usage.is_some_and(|usage| usage.is_empty) {
             usage = Some(helper.measure(0).await?);
         }
@@ -148,8 +150,8 @@ impl Files {
             deleted = self.delete_data(&location) => deleted?,
             mounted = self.until_mounted(name) => return mounted,
         }
-        drop(writing);
-        self.forget_unwritten(name).await
+        drop(write_lock);
+        self.delete_unwritten_record(name).await
     }
 
     /// Completes once a container other than a helper mounts the volume. It polls, because container creation takes no
@@ -164,7 +166,7 @@ impl Files {
         }
     }
 
-    async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
+    async fn delete_unwritten_record(&self, name: &str) -> Result<(), UserError> {
         let view = self.store.view();
         if view.copy_on(name, self.node).is_some_and(|copy| copy.is_superseded() || !copy.is_written) {
             self.commit_record(&view, name, None).await?;

@@ -14,7 +14,7 @@ use jaco_state::View;
 use jaco_types::{BackupSettings, CLUSTER_KEY, NodeId};
 
 /// Copies stay cached while the free disk space is at least this multiple of their total size.
-const FREE_PER_CACHED: u64 = 4;
+const MIN_FREE_SPACE_RATIO: u64 = 4;
 /// Long enough to survive one failed nightly backup.
 const CACHE_TTL: Duration = Duration::from_hours(50);
 
@@ -27,7 +27,7 @@ pub(crate) struct CachedCopy {
     pub(crate) mountpoint: String,
     pub(crate) bytes: u64,
     /// When the copy was cached, on the monotonic clock.
-    pub(crate) since: Duration,
+    pub(crate) cached_at: Duration,
 }
 
 /// The cached copies, by name.
@@ -41,10 +41,10 @@ impl CachedCopies {
 
     /// Caches a copy if there is enough disk space, and returns whether it did. `free` is the disk's free bytes.
     pub(crate) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
-        let mut all = self.lock();
-        let has_space = has_enough_space(free, all.values().chain([&copy]));
+        let mut entries = self.lock();
+        let has_space = has_enough_space(free, entries.values().chain([&copy]));
         if has_space {
-            all.insert(name, copy);
+            entries.insert(name, copy);
         }
         has_space
     }
@@ -73,16 +73,20 @@ impl CachedCopies {
                 !record.is_superseded() && !settings.left_out.contains(&record.name())
             })
         };
-        let mut all = self.lock();
-        all.retain(|_, copy| now.saturating_sub(copy.since) < CACHE_TTL && is_backed_up(&copy.volume));
-        if all.values().next().is_some_and(|any| !has_enough_space(free_bytes_at(&any.mountpoint), all.values())) {
-            all.clear();
+        let mut entries = self.lock();
+        entries.retain(|_, copy| now.saturating_sub(copy.cached_at) < CACHE_TTL && is_backed_up(&copy.volume));
+        if entries
+            .values()
+            .next()
+            .is_some_and(|first| !has_enough_space(free_bytes_at(&first.mountpoint), entries.values()))
+        {
+            entries.clear();
         }
     }
 }
 
 fn has_enough_space<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool {
-    free / FREE_PER_CACHED >= copies.map(|copy| copy.bytes).sum()
+    free / MIN_FREE_SPACE_RATIO >= copies.map(|copy| copy.bytes).sum()
 }
 
 /// Returns the free bytes on the disk that contains a volume. The daemon lacks permission to enter Docker's data
@@ -102,7 +106,7 @@ mod tests {
     const NODE: NodeId = NodeId(1);
 
     fn cached(volume: &str) -> CachedCopy {
-        CachedCopy { volume: volume.to_owned(), mountpoint: String::new(), bytes: 100, since: Duration::ZERO }
+        CachedCopy { volume: volume.to_owned(), mountpoint: String::new(), bytes: 100, cached_at: Duration::ZERO }
     }
 
     #[test]

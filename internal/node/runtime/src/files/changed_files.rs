@@ -45,7 +45,7 @@ impl Files {
         directory: &Path,
     ) -> Result<Option<(String, String)>, UserError> {
         let location = Location::Directory(directory.to_owned());
-        let _writing = self.writing.lock(&location.source()).await;
+        let _lock = self.write_locks.lock(&location.source()).await;
         let changed = self.state_file_of(directory).await?.filter(|state_file| state_file.is_changed_copy(directory));
         let Some(state_file) = changed else { return Ok(None) };
         let path = state_file.path.clone();
@@ -55,11 +55,12 @@ impl Files {
         // After `volume start-empty`, the replica has a record that is reserved for its next file.
         let view = self.store.view();
         let owner = data_mounts.owner(OwnedData::File(path.clone()));
-        let is_waiting = |copy: &&VolumeCopy| {
+        let is_reserved = |copy: &&VolumeCopy| {
             copy.deployment == data_mounts.deployment && copy.owner() == Some(&owner) && !copy.is_superseded()
         };
-        let waiting = view.on_node::<VolumeCopy>(self.node).find(is_waiting).map(|copy| copy.volume.clone());
-        let name = waiting.unwrap_or_else(|| format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()));
+        let reserved_name = view.on_node::<VolumeCopy>(self.node).find(is_reserved).map(|copy| copy.volume.clone());
+        let name =
+            reserved_name.unwrap_or_else(|| format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()));
         StateFile { name: Some(name.clone()), ..state_file }.write(&self.options.layout, &location).await?;
         Ok(Some((name, path)))
     }
@@ -82,23 +83,23 @@ impl Files {
     ) -> Result<(), UserError> {
         let view = self.store.view();
         let layout = &self.options.layout;
-        let own = layout.project_directory(replica, mount);
-        let _writing = self.writing.lock(&Location::Directory(own.clone()).source()).await;
-        match self.state_file_of(&own).await? {
+        let replica_dir = layout.project_directory(replica, mount);
+        let _lock = self.write_locks.lock(&Location::Directory(replica_dir.clone()).source()).await;
+        match self.state_file_of(&replica_dir).await? {
             Some(StateFile { name: Some(name), .. }) if view.is_superseded(&name, self.node) => {
-                self.move_file(&own, &layout.parked_file(&name)).await?;
+                self.move_file(&replica_dir, &layout.parked_file(&name)).await?;
             }
-            Some(state_file) if state_file.is_changed_copy(&own) => return Ok(()),
+            Some(state_file) if state_file.is_changed_copy(&replica_dir) => return Ok(()),
             Some(_) | None => {}
         }
-        let is_own = |owner: &DataOwner| owner.service == replica.service;
+        let is_same_service = |owner: &DataOwner| owner.service == replica.service;
         let owned =
             self.anonymous_data_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner()?)));
         let valid = owned
             .filter(|(_, owner)| matches!(&owner.data, OwnedData::File(path) if *path == mount.source))
-            .max_by_key(|(_, owner)| is_own(owner));
+            .max_by_key(|(_, owner)| is_same_service(owner));
         let Some((valid, owner)) = valid else { return Ok(()) };
-        let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != own) else {
+        let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != replica_dir) else {
             return Ok(());
         };
         // Park the directory while its owner changes: commands locate a directory through its owner, but a parked one
@@ -107,17 +108,17 @@ impl Files {
         if found != parked {
             self.move_file(&found, &parked).await?;
         }
-        if !is_own(owner) {
+        if !is_same_service(owner) {
             let new_owner = DataOwner { service: replica.service.clone(), ..owner.clone() };
             let record =
                 VolumeCopy::unnamed(valid.volume.clone(), self.node, valid.deployment.clone(), new_owner).attached();
             let record = VolumeCopy { is_written: true, generation: valid.generation, ..record };
             self.commit_record(&view, &valid.volume, Some(record)).await?;
         }
-        if own.exists() {
-            self.delete_data(&Location::Directory(own.clone())).await?;
+        if replica_dir.exists() {
+            self.delete_data(&Location::Directory(replica_dir.clone())).await?;
         }
-        self.move_file(&parked, &own).await
+        self.move_file(&parked, &replica_dir).await
     }
 
     /// Moves a file's directory. The state file is written first, so that a crash never leaves data without one.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Actor, CopyState, DeploymentName, DeploymentSpec, ReplicaDesired, Reschedule, UserError, VolumeCopy,
-    given_volume_name, label,
+    declared_volume_name, label,
 };
 
 use super::Files;
@@ -20,13 +20,13 @@ impl Volume {
     /// Returns the deployment and the volume's name within it, as used by commands in `DEPLOYMENT/NAME`.
     pub fn qualified_name(&self) -> (&str, &str) {
         let deployment = self.labels.get(label::DEPLOYMENT).map_or("", String::as_str);
-        let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(given_volume_name(&self.name));
+        let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(declared_volume_name(&self.name));
         (deployment, self.labels.get(label::PROJECT_PATH).map_or(key, String::as_str))
     }
 }
 
 /// A volume or recorded file that exists on this node.
-pub(crate) struct Found {
+pub(crate) struct FoundVolume {
     pub(crate) location: Location,
     pub(crate) volume: Volume,
     pub(crate) state_file: StateFile,
@@ -34,7 +34,7 @@ pub(crate) struct Found {
 
 impl Files {
     /// Finds a volume or recorded file by name. Returns `None` if this node does not have it.
-    pub(crate) async fn find(&self, name: &str) -> Result<Option<Found>, UserError> {
+    pub(crate) async fn find(&self, name: &str) -> Result<Option<FoundVolume>, UserError> {
         let view = self.store.view();
         let found = if view.anonymous_copy(name).is_some_and(VolumeCopy::is_file) {
             self.find_file(&view, name).await?.map(|directory| {
@@ -48,7 +48,7 @@ impl Files {
         };
         let Some((location, volume)) = found else { return Ok(None) };
         let state_file = StateFile::read(&self.options.layout, &location).await?.unwrap_or_default();
-        Ok(Some(Found { location, volume, state_file }))
+        Ok(Some(FoundVolume { location, volume, state_file }))
     }
 
     /// Whether the volume exists on this node and is not still waiting for its content to arrive.
@@ -65,16 +65,16 @@ impl Files {
         replica: &ReplicaDesired,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
-        let here = self.anonymous_data_of(view, spec, replica);
-        crate::restored_node::check_data(view, self.node, service, !here.is_empty())?;
+        let local_copies = self.anonymous_data_of(view, spec, replica);
+        crate::restored_node::check_data(view, self.node, service, !local_copies.is_empty())?;
         let named = service.container.volumes().filter_map(|key| {
             Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.is_self_contained_volume(key)))
         });
-        let copies = Vec::from_iter(named.chain(here.iter().map(|copy| (*copy, true))));
-        for (copy, holds_its_data) in copies {
-            let may_be_new = service.reschedule == Reschedule::Always || !holds_its_data;
-            if let Some(objection) = copy.unusable_reason(may_be_new || self.has_content(&copy.volume).await?) {
-                return Err(MissingData::InvalidCopy { objection }.into());
+        let copies = Vec::from_iter(named.chain(local_copies.iter().map(|copy| (*copy, true))));
+        for (copy, is_self_contained) in copies {
+            let may_be_new = service.reschedule == Reschedule::Always || !is_self_contained;
+            if let Some(reason) = copy.unusable_reason(may_be_new || self.has_content(&copy.volume).await?) {
+                return Err(MissingData::InvalidCopy { reason }.into());
             }
         }
         if service.reschedule == Reschedule::Always {
@@ -83,14 +83,16 @@ impl Files {
         // The replica may have been scheduled while a move was committing. This node then has no outdated copy to fail
         // the check above, and would create an empty volume.
         let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
-        let is_missing_here = |copy: &&VolumeCopy| {
+        let is_missing_locally = |copy: &&VolumeCopy| {
             copy.is_written
                 && !copy.writers.is_empty()
                 && copy.is_mounted_by(spec, replica)
-                && here.iter().all(|own| path(own) != path(copy))
+                && local_copies.iter().all(|local| path(local) != path(copy))
         };
-        match view.list::<VolumeCopy>().find(is_missing_here) {
-            Some(copy) => Err(MissingData::Elsewhere { volume: copy.name(), ways_out: copy.recovery_options() }.into()),
+        match view.list::<VolumeCopy>().find(is_missing_locally) {
+            Some(copy) => {
+                Err(MissingData::OnOtherNode { volume: copy.name(), recovery_options: copy.recovery_options() }.into())
+            }
             None => Ok(()),
         }
     }
@@ -100,8 +102,8 @@ impl Files {
     pub(crate) async fn check_inherited(&self, name: &str, service: &jaco_types::ServiceSpec) -> Result<(), UserError> {
         let view = self.store.view();
         let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
-        let objection = copy.unusable_reason(service.reschedule == Reschedule::Always || self.has_content(name).await?);
-        objection.map_or(Ok(()), |objection| Err(MissingData::InvalidCopy { objection }.into()))
+        let reason = copy.unusable_reason(service.reschedule == Reschedule::Always || self.has_content(name).await?);
+        reason.map_or(Ok(()), |reason| Err(MissingData::InvalidCopy { reason }.into()))
     }
 
     /// Returns the anonymous volumes and writable files on this node that a replica mounts.
@@ -126,8 +128,9 @@ impl Files {
             .chain(self.volumes_with_state_file())
             .collect();
         // A node that rejoined has volumes without state files. No more can appear while the daemon runs.
-        let unlisted =
-            view.cluster().filter(|cluster| cluster.records_volumes() && !self.has_listed.load(Ordering::Relaxed));
+        let unlisted = view
+            .cluster()
+            .filter(|cluster| cluster.records_volumes() && !self.has_listed_volumes.load(Ordering::Relaxed));
         if let Some(cluster) = unlisted {
             names.extend(
                 self.engine
@@ -139,14 +142,14 @@ impl Files {
         }
         let mut result = Ok(());
         // Always recheck a seeded volume, because reporting its last merge of project files may have failed.
-        let is_settled = |name: &String| {
+        let is_final = |name: &String| {
             view.copy_on(name, self.node)
                 .is_some_and(|copy| copy.is_written && !copy.is_superseded() && copy.seed.is_none())
         };
-        for name in names.into_iter().filter(|name| !is_settled(name)) {
+        for name in names.into_iter().filter(|name| !is_final(name)) {
             result = result.and(self.report_volume(&name).await);
         }
-        self.has_listed.fetch_or(unlisted.is_some() && result.is_ok(), Ordering::Relaxed);
+        self.has_listed_volumes.fetch_or(unlisted.is_some() && result.is_ok(), Ordering::Relaxed);
         result
     }
 
@@ -155,7 +158,7 @@ impl Files {
             return Ok(());
         }
         // The volume must not be removed between the check and the commit.
-        let _writing = self.writing.lock(name).await;
+        let _writing = self.write_locks.lock(name).await;
         self.report_locked(name).await
     }
 
@@ -172,7 +175,7 @@ impl Files {
                 let seed = if is_named { state_file.blob } else { None };
                 Some(VolumeCopy { is_written, seed, ..before.clone() })
             }
-            (None, Some((volume, state_file))) => self.first_record(&view, &volume, state_file),
+            (None, Some((volume, state_file))) => self.initial_record(&view, &volume, state_file),
             (before, _) => before.cloned(),
         };
         if after.as_ref() == before {
@@ -199,7 +202,7 @@ impl Files {
     }
 
     /// Returns the initial record for a cluster-managed volume that has none, if it may contain data.
-    fn first_record(&self, view: &View, volume: &Volume, state_file: StateFile) -> Option<VolumeCopy> {
+    fn initial_record(&self, view: &View, volume: &Volume, state_file: StateFile) -> Option<VolumeCopy> {
         let is_managed =
             view.cluster().is_some_and(|cluster| volume.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id));
         if !is_managed {
@@ -217,7 +220,7 @@ impl Files {
         let (deployment, source) = volume.qualified_name();
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
-        let generation = if state_file.is_from_compose { VolumeCopy::FROM_COMPOSE } else { 0 };
+        let generation = if state_file.is_from_compose { VolumeCopy::COMPOSE_IMPORT_GENERATION } else { 0 };
         Some(VolumeCopy { state, is_written: true, generation, seed: state_file.blob, ..copy })
     }
 }

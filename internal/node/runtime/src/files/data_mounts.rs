@@ -51,7 +51,7 @@ impl DataMounts {
             deployment,
             service,
             index: index.into(),
-            mounted: container.anonymous.clone(),
+            mounted: container.anonymous_volumes.clone(),
             unmounted: container.unmounted_volumes.clone(),
             files: container.files.copies.clone(),
             orphaned_files: BTreeSet::new(),
@@ -76,7 +76,7 @@ impl DataMounts {
             service: ServiceName::new(container.label(label::SERVICE)).ok()?,
             index: OwnerIndex::of_run(container.created_at_ms)?,
             mounted: BTreeMap::new(),
-            unmounted: container.anonymous.clone(),
+            unmounted: container.anonymous_volumes.clone(),
             files: BTreeSet::new(),
             orphaned_files: if has_own_files { container.files.copies.clone() } else { BTreeSet::new() },
             has_volumes_from: container.has_volumes_from,
@@ -95,16 +95,16 @@ impl DataMounts {
 
     /// Returns the record to write for this container's data, or `None` to keep `stored`. `owned` is the record to use
     /// if none exists yet.
-    pub(super) fn record(&self, stored: Option<&VolumeCopy>, own: VolumeCopy) -> Option<VolumeCopy> {
-        let Some(stored) = stored else { return Some(own) };
-        let is_borrowed = self.has_volumes_from && !own.is_file() && !self.is_owner_of(stored);
+    pub(super) fn record(&self, stored: Option<&VolumeCopy>, owned: VolumeCopy) -> Option<VolumeCopy> {
+        let Some(stored) = stored else { return Some(owned) };
+        let is_borrowed = self.has_volumes_from && !owned.is_file() && !self.is_owner_of(stored);
         // During an upgrade, the container with `volumes_from` may have reported first, and the volume's owner may
         // never run again.
-        let is_reclaimed = !self.has_volumes_from && !own.is_file() && !self.is_owner_of(stored);
-        if stored.is_superseded() || is_borrowed || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
+        let is_reclaimed = !self.has_volumes_from && !owned.is_file() && !self.is_owner_of(stored);
+        if stored.is_superseded() || is_borrowed || !(self.is_up || is_reclaimed) || owned.writers.is_empty() {
             return None;
         }
-        let record = VolumeCopy { generation: stored.generation, ..own };
+        let record = VolumeCopy { generation: stored.generation, ..owned };
         (record != *stored).then_some(record)
     }
 }
@@ -112,10 +112,10 @@ impl DataMounts {
 /// Whether the owner of an anonymous volume runs without it, because its image declares a different path or its spec
 /// mounts something else there.
 pub(super) fn is_unused_by_owner(view: &View, all_mounts: &[DataMounts], copy: &VolumeCopy) -> bool {
-    let mut own = all_mounts.iter().filter(|data_mounts| data_mounts.is_owner_of(copy));
+    let mut owned = all_mounts.iter().filter(|data_mounts| data_mounts.is_owner_of(copy));
     // A container on an outdated copy is about to be replaced by one that mounts the valid copy.
-    let mut mounted = own.clone().flat_map(|data_mounts| data_mounts.mounted.values());
+    let mut mounted = owned.clone().flat_map(|data_mounts| data_mounts.mounted.values());
     !copy.is_file()
-        && own.any(|data_mounts| data_mounts.is_up)
+        && owned.any(|data_mounts| data_mounts.is_up)
         && !mounted.any(|volume| *volume == copy.volume || view.is_superseded(volume, copy.node))
 }

@@ -49,15 +49,15 @@ pub(crate) struct Helper {
     /// The container ID.
     pub(super) container: String,
     input: ExecInput,
-    output: Frames,
+    output: FrameReader,
 }
 
-struct Frames {
+struct FrameReader {
     chunks: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
     buffer: BytesMut,
 }
 
-pub(super) fn root(index: usize) -> String {
+pub(super) fn mount_path(index: usize) -> String {
     format!("/data/{index}")
 }
 
@@ -68,7 +68,7 @@ impl Files {
     }
 
     pub(super) async fn create_from(&self, mut body: NewContainer) -> Result<String, EngineError> {
-        let importing = self.writing.lock(IMAGE).await;
+        let importing = self.write_locks.lock(IMAGE).await;
         if self.engine.image(IMAGE).await?.is_none() {
             self.engine.import_empty_image(IMAGE).await?;
         }
@@ -127,9 +127,9 @@ impl Files {
     /// Starts a helper that mounts these locations. Requests refer to them by index.
     pub(crate) async fn start_helper(&self, locations: Vec<Location>) -> Result<Helper, UserError> {
         let mount = |(index, location)| match location {
-            Location::Directory(path) => bind(&path, &root(index), false),
+            Location::Directory(path) => bind(&path, &mount_path(index), false),
             Location::Volume(name) => {
-                NewMount { source: MountSource::volume(name), target: root(index), read_only: None }
+                NewMount { source: MountSource::volume(name), target: mount_path(index), read_only: None }
             }
         };
         self.run_helper(&self.create_helper(locations.into_iter().enumerate().map(mount).collect(), Vec::new()).await?)
@@ -139,7 +139,7 @@ impl Files {
     pub(super) async fn run_helper(&self, container: &str) -> Result<Helper, UserError> {
         let attached = self.engine.attach(container, false).await?;
         self.engine.start(container).await?;
-        let output = Frames { chunks: attached.output, buffer: BytesMut::new() };
+        let output = FrameReader { chunks: attached.output, buffer: BytesMut::new() };
         Ok(Helper { container: container.to_owned(), input: attached.input, output })
     }
 }
@@ -183,7 +183,7 @@ async fn send(
     mut body: Chunks<'_>,
 ) -> Result<(), UserError> {
     let request =
-        serde_json::to_vec(&Request { root: root(index).into(), operation }).map_err(HelperError::Encoding)?;
+        serde_json::to_vec(&Request { root: mount_path(index).into(), operation }).map_err(HelperError::Encoding)?;
     send_frame(input, &request).await?;
     while let Some(chunk) = body.try_next().await? {
         if !chunk.is_empty() {
@@ -199,7 +199,7 @@ async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), HelperE
     input.write_all(content).await.map_err(HelperError::InputClosed)
 }
 
-impl Frames {
+impl FrameReader {
     async fn take(&mut self, length: usize) -> Result<Bytes, UserError> {
         while self.buffer.len() < length {
             match self.chunks.try_next().await? {

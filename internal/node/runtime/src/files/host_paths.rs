@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Files;
 use super::layout::bind;
 
-use crate::plan::Records;
+use crate::plan::NodeRecords;
 
 /// The label in which Docker Compose stores the project of a container or volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
@@ -25,7 +25,7 @@ const COMPOSE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The Compose projects found by the last poll.
 pub(crate) struct ComposeProjects {
     keys: BTreeSet<String>,
-    seen_at: Instant,
+    polled_at: Instant,
 }
 
 impl Files {
@@ -40,31 +40,31 @@ impl Files {
         {
             return Ok(());
         }
-        let mut is_awaited: BTreeMap<&String, bool> = BTreeMap::new();
+        let mut needs_check: BTreeMap<&String, bool> = BTreeMap::new();
         for (deployment, spec) in
             view.list::<Deployment>().filter_map(|deployment| Some((deployment, view.active_spec(&deployment.name)?)))
         {
             for path in spec.services.values().flat_map(|service| spec.host_paths(service)) {
                 let may_appear = spec.paths_to_make.contains(path)
-                    && view.get::<HostPaths>(&key).is_some_and(|known| known.has(path) == Some(false))
+                    && view.get::<HostPaths>(&key).is_some_and(|reported| reported.has(path) == Some(false))
                     && view.on_node::<jaco_types::ReplicaDesired>(self.node).any(|replica| {
                         replica.deployment == spec.name
                             && spec
                                 .services
                                 .get(&replica.service)
-                                .is_some_and(|service| service.data_paths().any(|(own, _)| own == path))
+                                .is_some_and(|service| service.data_paths().any(|(data_path, _)| data_path == path))
                     });
-                *is_awaited.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending || may_appear;
+                *needs_check.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending || may_appear;
             }
         }
         let before = view.get::<HostPaths>(&key);
         let compose_projects = if view.records_volumes() { self.compose_projects().await } else { None };
         let compose_projects = compose_projects.or_else(|| Some(before?.compose_projects.clone())).unwrap_or_default();
         let mut report = HostPaths { node: self.node, exists: BTreeMap::new(), compose_projects };
-        for (path, is_awaited) in is_awaited.into_iter().take(HostPaths::MAX_PATHS) {
+        for (path, needs_check) in needs_check.into_iter().take(HostPaths::MAX_PATHS) {
             let exists = match before.and_then(|before| before.has(path)) {
-                Some(known) if !is_awaited => Some(known),
-                known => self.has_path(Path::new(path)).await.or(known),
+                Some(reported) if !needs_check => Some(reported),
+                reported => self.has_path(Path::new(path)).await.or(reported),
             };
             report.exists.extend(exists.map(|exists| (store_key(path), exists)));
         }
@@ -79,11 +79,11 @@ impl Files {
     /// Returns the keys of the Compose projects on this node, or `None` until Docker has responded.
     async fn compose_projects(&self) -> Option<BTreeSet<String>> {
         let mut last = self.compose_projects.lock().await;
-        if last.as_ref().is_none_or(|last| last.seen_at.elapsed() >= COMPOSE_POLL_INTERVAL)
+        if last.as_ref().is_none_or(|last| last.polled_at.elapsed() >= COMPOSE_POLL_INTERVAL)
             && let Ok(names) = self.engine.label_values(COMPOSE_PROJECT).await
         {
             let keys = names.iter().take(HostPaths::MAX_PATHS).map(|name| store_key(name)).collect();
-            *last = Some(ComposeProjects { keys, seen_at: Instant::now() });
+            *last = Some(ComposeProjects { keys, polled_at: Instant::now() });
         }
         last.as_ref().map(|last| last.keys.clone())
     }
@@ -114,24 +114,25 @@ impl Files {
         if !view.records_volumes() {
             return Ok(());
         }
-        let records = Records::read(&view, self.node);
+        let records = NodeRecords::read(&view, self.node);
         let mut used = BTreeMap::new();
         for (id, wanted) in &records.wanted {
-            let seen = records.committed.get(id).filter(|seen| seen.generation == wanted.desired.generation);
-            let has_started = seen.is_some_and(|seen| seen.started_at_ms.is_some());
+            let observed =
+                records.committed.get(id).filter(|observed| observed.generation == wanted.desired.generation);
+            let has_started = observed.is_some_and(|observed| observed.started_at_ms.is_some());
             if !has_started {
                 continue;
             }
             for (path, _) in wanted.service.data_paths() {
-                let path = wanted.deployment.filled_for(wanted.desired, path);
+                let path = wanted.deployment.expand_for(wanted.desired, path);
                 let record = VolumeCopy::of_host_path(&path, self.node, wanted.desired.deployment.clone());
                 used.insert(record.volume.clone(), record);
             }
         }
-        for (name, first) in used {
+        for (name, initial) in used {
             // The scheduler creates a path's record when it places a replica that writes to it.
             let before = view.copy_on(&name, self.node);
-            let record = VolumeCopy { is_written: true, ..before.cloned().unwrap_or(first) };
+            let record = VolumeCopy { is_written: true, ..before.cloned().unwrap_or(initial) };
             if before != Some(&record) {
                 self.commit_record(&view, &name, Some(record)).await?;
             }

@@ -101,10 +101,12 @@ impl Layout {
 
     /// Returns the location that a mount source belongs to, or `None` for any other host path.
     pub(super) fn location_of(&self, source: &str) -> Option<Location> {
-        let below = |root: &PathBuf| Some(root.join(Path::new(source).strip_prefix(root).ok()?.iter().next()?));
+        let top_level_dir = |root: &PathBuf| Some(root.join(Path::new(source).strip_prefix(root).ok()?.iter().next()?));
         match (self.files.is_absolute(), source.starts_with('/')) {
             (false, _) => None,
-            (true, true) => below(&self.secrets).or_else(|| below(&self.files)).map(Location::Directory),
+            (true, true) => {
+                top_level_dir(&self.secrets).or_else(|| top_level_dir(&self.files)).map(Location::Directory)
+            }
             (true, false) => Some(Location::Volume(source.to_owned())),
         }
     }

@@ -13,7 +13,7 @@ use super::layout::Location;
 use super::state_file::{Phase, StateFile};
 use crate::engine::{EngineError, ProcessState};
 use crate::error::FileError;
-use crate::plan::Records;
+use crate::plan::NodeRecords;
 
 /// A helper that has not started within this time was left behind by a crashed daemon.
 const ABANDONED_AFTER_MS: u64 = 300_000;
@@ -35,7 +35,7 @@ impl Files {
     /// Writes changed secrets for running replicas. A failure for one replica does not block the others.
     pub(crate) async fn refresh_secrets(&self) -> Result<(), UserError> {
         let view = self.store.view();
-        let records = Records::read(&view, self.node);
+        let records = NodeRecords::read(&view, self.node);
         let mut result = Ok(());
         for (id, wanted) in &records.wanted {
             let Some(observed) =
@@ -55,7 +55,7 @@ impl Files {
     fn wanted_directories(&self) -> Option<BTreeSet<PathBuf>> {
         let view = self.store.view();
         let layout = &self.options.layout;
-        let records = Records::read(&view, self.node);
+        let records = NodeRecords::read(&view, self.node);
         if !records.blocked.is_empty() {
             return None;
         }
@@ -85,7 +85,7 @@ impl Files {
             self.clear_partial_move(&volume).await?;
         }
         let location = Location::Directory(path.clone());
-        let Some(_writing) = self.writing.try_lock(&location.source()) else { return Ok(()) };
+        let Some(_lock) = self.write_locks.try_lock(&location.source()) else { return Ok(()) };
         if !path.is_dir() || is_mounted {
             return Ok(());
         }
@@ -95,8 +95,9 @@ impl Files {
             return Ok(());
         }
         let state_file = StateFile::read(layout, &location).await?.unwrap_or_default();
-        let is_arriving = || state_file.name.as_ref().is_some_and(|name| self.volume_commands.try_lock(name).is_none());
-        if state_file.is_changed_copy(&path) || is_arriving() {
+        let is_being_received =
+            || state_file.name.as_ref().is_some_and(|name| self.command_locks.try_lock(name).is_none());
+        if state_file.is_changed_copy(&path) || is_being_received() {
             return Ok(());
         }
         self.delete_data(&location).await
@@ -143,7 +144,7 @@ impl Files {
         };
         // Check before locking, because locking a volume that is in use would make an operator's command fail.
         if is_partial().await
-            && let Some(_no_move) = self.volume_commands.try_lock(volume)
+            && let Some(_command_lock) = self.command_locks.try_lock(volume)
             && is_partial().await
         {
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::Clear, empty_body()).await?;

@@ -89,7 +89,7 @@ impl Files {
             if stage == LifecycleStage::Create && matches!(location, Location::Volume(_)) {
                 continue;
             }
-            locks.push(self.writing.lock(&location.source()).await);
+            locks.push(self.write_locks.lock(&location.source()).await);
             let state_file =
                 StateFile { path: path.to_owned(), ..self.recover_state_file(replica, spec, &location).await? };
             match next_write(&state_file, content, stage)? {
@@ -144,11 +144,12 @@ impl Files {
             ))
         });
         let view = self.store.view();
-        let has_choices = view.records_volumes();
+        let supports_seed_choices = view.records_volumes();
         let volumes = container.volumes().map(|key| {
             let project = spec.volumes.get(key).and_then(|volume| volume.project.as_ref());
             let copied = project.and_then(|project| project.copied_data.as_ref()).map(Content::Once);
-            let choice = if has_choices { container.seed_choices.get(key).copied() } else { Some(SeedChoice::Merge) };
+            let choice =
+                if supports_seed_choices { container.seed_choices.get(key).copied() } else { Some(SeedChoice::Merge) };
             let seed = container.seeds.get(key).map(|seed| Content::Seed(seed, choice));
             let content = copied.or(seed).unwrap_or(Content::Any);
             (Location::Volume(spec.engine_volume(key)), (project.map_or("", |project| project.path.as_str()), content))
@@ -159,7 +160,7 @@ impl Files {
     }
 
     async fn open_blob(&self, blob: &BlobId) -> Result<std::fs::File, UserError> {
-        self.options.blobs.as_ref().ok_or(FileError::NoBlobs)?.open(blob).await
+        self.options.blobs.as_ref().ok_or(FileError::NoBlobStore)?.open(blob).await
     }
 
     /// Returns a location's state after recovering from any interrupted restore or move.
@@ -185,15 +186,14 @@ impl Files {
         match state_file.phase {
             Phase::New | Phase::InUse => {}
             Phase::Receiving => {
-                return Err(FileError::NotArrived { volume: location.source() }.into());
+                return Err(FileError::TransferIncomplete { volume: location.source() }.into());
             }
             Phase::Moved => {
                 let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
                 self.check_copies(&view, spec, replica).await?;
-                if !view
-                    .on_node::<ReplicaDesired>(self.node)
-                    .any(|here| here.deployment == replica.deployment && here.service == replica.service)
-                {
+                if !view.on_node::<ReplicaDesired>(self.node).any(|local_replica| {
+                    local_replica.deployment == replica.deployment && local_replica.service == replica.service
+                }) {
                     return Err(FileError::MovedAway { volume: location.source() }.into());
                 }
             }

@@ -30,12 +30,12 @@ pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
 
 /// Counts hours of daemon uptime. The wall clock may jump weeks ahead, so it must not trigger a deletion.
 #[derive(Default)]
-pub(crate) struct RunningHours {
+pub(crate) struct UptimeHours {
     /// The monotonic time at which the current hour began.
     hour_start: Mutex<Option<Duration>>,
 }
 
-impl RunningHours {
+impl UptimeHours {
     /// Returns true once per elapsed hour, provided that it is called at least that often.
     fn has_hour_elapsed(&self, now: Duration) -> bool {
         let mut hour_start = self.hour_start.lock().unwrap_or_else(PoisonError::into_inner);
@@ -59,14 +59,16 @@ impl Volume {
 pub(crate) struct SavedCopy {
     location: Location,
     bytes: u64,
-    _command: tokio::sync::OwnedMutexGuard<()>,
+    _command_lock: tokio::sync::OwnedMutexGuard<()>,
 }
 
 impl SavedCopy {
     /// Keeps the saved copy. Must be called immediately before the content is replaced.
     pub(crate) async fn confirm(self, files: &Files) -> Result<(), UserError> {
-        let look = Some(Measurement { is_empty: false, bytes: Some(self.bytes) });
-        StateFile { look, ..StateFile::in_phase(Phase::InUse) }.write(&files.options.layout, &self.location).await
+        let measurement = Some(Measurement { is_empty: false, bytes: Some(self.bytes) });
+        StateFile { look: measurement, ..StateFile::in_phase(Phase::InUse) }
+            .write(&files.options.layout, &self.location)
+            .await
     }
 }
 
@@ -94,7 +96,7 @@ impl Files {
         let labels = [(label::CLUSTER_ID, cluster), (label::DEPLOYMENT, deployment), (label::PROJECT_PATH, path)];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let saved_name = format!("{PREFIX}{now_ms}-{}", store_key(name));
-        let _command = self.volume_commands.lock(&saved_name).await;
+        let _command_lock = self.command_locks.lock(&saved_name).await;
         let location = Location::Volume(saved_name.clone());
         StateFile::in_phase(Phase::Receiving).write(&self.options.layout, &location).await?;
         self.engine.create_volume(NewVolume { name: saved_name, labels, options: None }).await?;
@@ -106,7 +108,7 @@ impl Files {
             ),
             ..error
         })?;
-        Ok(Some(SavedCopy { location, bytes: usage.used_bytes, _command }))
+        Ok(Some(SavedCopy { location, bytes: usage.used_bytes, _command_lock }))
     }
 
     /// Fills a location with the content of another, whose disk usage is given.
@@ -126,7 +128,7 @@ impl Files {
     }
 
     async fn count_hour(&self, location: &Location) -> Result<(), UserError> {
-        let _writing = self.writing.lock(&location.source()).await;
+        let _lock = self.write_locks.lock(&location.source()).await;
         let layout = &self.options.layout;
         match StateFile::read(layout, location).await?.filter(|state_file| state_file.phase.has_content()) {
             Some(state_file) => {
@@ -148,20 +150,20 @@ impl Files {
 
     /// Deletes replaced content that is older than a week, and interrupted copies. `now` is on the monotonic clock.
     pub(crate) async fn remove_expired(&self, now: Duration) -> Result<(), UserError> {
-        let has_hour_ended = self.running_hours.has_hour_elapsed(now);
+        let has_hour_elapsed = self.uptime_hours.has_hour_elapsed(now);
         let names = Vec::from_iter(self.volumes_with_state_file().filter(|name| replaced_at_ms(name).is_some()));
         for name in names {
             let location = Location::Volume(name.clone());
-            if has_hour_ended {
+            if has_hour_elapsed {
                 self.count_hour(&location).await?;
             }
 
             // Check before locking, because holding the lock would make an operator's command fail.
             if self.is_expired(&location).await?
-                && let Some(_command) = self.volume_commands.try_lock(&name)
+                && let Some(_command_lock) = self.command_locks.try_lock(&name)
                 && self.is_expired(&location).await?
             {
-                let _writing = self.writing.lock(&name).await;
+                let _lock = self.write_locks.lock(&name).await;
                 self.delete_data(&location).await?;
             }
         }

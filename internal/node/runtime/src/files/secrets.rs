@@ -16,13 +16,13 @@ use super::layout::{Layout, Location, secret_file};
 use super::state_file::{StateFile, create_private_dir};
 use crate::error::{FileError, SecretError};
 
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 const MAX_REPLICA_BYTES: u64 = 2 << 20;
 
 impl Layout {
     /// Whether a directory is on a tmpfs.
     pub fn is_in_memory(directory: &Path) -> bool {
-        rustix::fs::statfs(directory).is_ok_and(|found| found.f_type == TMPFS)
+        rustix::fs::statfs(directory).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
     }
 
     /// Creates the directories for secrets. The daemon owns them, so that it can delete secrets without Docker.
@@ -63,7 +63,11 @@ fn check_space(needed: u64, free: u64, size: u64) -> Result<(), SecretError> {
 }
 
 /// Returns the cluster secret that a mount refers to, or `None` if the value is stored in the revision.
-fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> Result<Option<&'a Secret>, SecretError> {
+fn external_secret<'a>(
+    view: &'a View,
+    spec: &DeploymentSpec,
+    mount: &SecretMount,
+) -> Result<Option<&'a Secret>, SecretError> {
     let Some(SecretSource::External(name)) = spec.secrets.get(&mount.source).map(|secret| &secret.source) else {
         return Ok(None);
     };
@@ -76,7 +80,7 @@ impl Files {
         &self,
         replica: &ReplicaDesired,
         spec: &DeploymentSpec,
-        running: Option<&str>,
+        running_container: Option<&str>,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service).filter(|service| !service.container.secrets.is_empty())
         else {
@@ -86,26 +90,30 @@ impl Files {
         let mounts = &service.container.secrets;
         let directory = layout.secrets_directory(replica);
         let location = Location::Directory(directory.clone());
-        let _writing = self.writing.lock(&location.source()).await;
+        let _lock = self.write_locks.lock(&location.source()).await;
         layout.create_secret_dirs(&directory, mounts).map_err(FileError::Io)?;
         let view = self.store.view();
-        let own_version = |mount: &SecretMount| spec.secrets.get(&mount.source).map_or(0, |secret| secret.version);
+        let spec_version = |mount: &SecretMount| spec.secrets.get(&mount.source).map_or(0, |secret| secret.version);
         let versions = mounts
             .iter()
-            .map(|mount| Ok(external(&view, spec, mount)?.map_or(own_version(mount), |secret| secret.version)))
+            .map(|mount| Ok(external_secret(&view, spec, mount)?.map_or(spec_version(mount), |secret| secret.version)))
             .collect::<Result<_, UserError>>()?;
         let mut state_file = StateFile::read(layout, &location).await?.unwrap_or_default();
         if state_file.versions != versions {
             let archive = self.pack_secrets(&view, replica, mounts)?;
-            let memory = rustix::fs::statvfs(&directory).map_err(|errno| FileError::Io(errno.into()))?;
-            check_space(archive.len() as u64, memory.f_bavail * memory.f_frsize, memory.f_blocks * memory.f_frsize)?;
+            let tmpfs_stats = rustix::fs::statvfs(&directory).map_err(|errno| FileError::Io(errno.into()))?;
+            check_space(
+                archive.len() as u64,
+                tmpfs_stats.f_bavail * tmpfs_stats.f_frsize,
+                tmpfs_stats.f_blocks * tmpfs_stats.f_frsize,
+            )?;
             let archive = stream::iter([Ok(archive.into())]).boxed();
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::WriteSecrets, archive).await?;
             state_file = StateFile { signal_pending: !state_file.versions.is_empty(), versions, ..state_file };
             state_file.clone().write(layout, &location).await?;
         }
         if state_file.signal_pending {
-            if let (Some(container), OnSecretChange::Signal(signal)) = (running, &service.on_secret_change) {
+            if let (Some(container), OnSecretChange::Signal(signal)) = (running_container, &service.on_secret_change) {
                 self.engine.kill(container, signal).await?;
             }
             StateFile { signal_pending: false, ..state_file }.write(layout, &location).await?;
@@ -122,7 +130,7 @@ impl Files {
         let spec = self.specs.decrypt(&replica.deployment, replica.revision).map_err(FileError::Decryption)?;
         let mut packer = Packer::new(Vec::new());
         for mount in mounts {
-            let value = match external(view, &spec, mount)? {
+            let value = match external_secret(view, &spec, mount)? {
                 Some(secret) => self.specs.secret(secret),
                 None => spec.secrets.get(&mount.source).map(|secret| secret.value.clone()),
             };

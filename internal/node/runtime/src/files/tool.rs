@@ -29,23 +29,23 @@ pub struct Tool {
     /// Host directories to mount read-write at the same path. A missing directory is created.
     pub new_directories: Vec<String>,
     /// Whether to use the host network.
-    pub has_network: bool,
+    pub uses_host_network: bool,
 }
 
 impl Files {
     /// Starts a tool and returns its standard input and output. It exits when its input closes.
     pub(crate) async fn start_tool(&self, tool: Tool) -> Result<(ExecInput, Chunks<'static>), UserError> {
-        let volume = |(name, target, is_written): (String, String, bool)| NewMount {
+        let volume = |(name, target, is_writable): (String, String, bool)| NewMount {
             source: MountSource::volume(name),
             target,
-            read_only: Some(!is_written),
+            read_only: Some(!is_writable),
         };
-        let paths = tool.paths.iter().map(|(source, target, is_written)| bind(source, target, !is_written));
+        let paths = tool.paths.iter().map(|(source, target, is_writable)| bind(source, target, !is_writable));
         let mounts = tool.volumes.into_iter().map(volume).chain(paths).collect();
         let binds = tool.new_directories.iter().map(|path| format!("{path}:{path}")).collect();
         let mut body = self.helper_container(&Vec::from_iter(tool.arguments.iter().map(String::as_str)), mounts, binds);
-        body.network_disabled = Some(!tool.has_network);
-        body.host.network.mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
+        body.network_disabled = Some(!tool.uses_host_network);
+        body.host.network.mode = Some(if tool.uses_host_network { "host" } else { "none" }.to_owned());
         body.host.file_systems.tmpfs = [("/tmp".to_owned(), String::new())].into();
         // Memory usage grows with the size of the repository, so no fixed limit is suitable.
         body.host.resources = Resources {

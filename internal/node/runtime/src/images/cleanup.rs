@@ -39,14 +39,14 @@ impl NeededImages {
     }
 
     fn contains(&self, name: &str, entry: &Entry) -> bool {
-        let is_named =
+        let is_referenced =
             [Some(name), name.strip_suffix(":latest")].into_iter().flatten().any(|name| self.references.contains(name));
-        is_named || entry.pin.as_ref().is_some_and(|pin| self.pins.contains(pin))
+        is_referenced || entry.pin.as_ref().is_some_and(|pin| self.pins.contains(pin))
     }
 }
 
 /// Whether the image that Docker has under an entry's name is still the one that JACO added.
-fn is_ours(name: &str, entry: &Entry, image: &Image) -> bool {
+fn is_managed(name: &str, entry: &Entry, image: &Image) -> bool {
     let is_same_image = entry.id.as_ref().is_none_or(|id| *id == image.id);
     // An entry that is keyed by ID refers to an untagged image. Any tag that it has since gained belongs to another
     // entry or another user.
@@ -59,7 +59,7 @@ impl NodeImages {
     pub(crate) async fn clean_up(&self, cleanup: Cleanup) -> Result<Vec<String>, UserError> {
         let reserved = self.reserved();
         // Usually there is nothing to do, so avoid querying the leader and Docker.
-        if self.due(&NeededImages::of(&self.store.view(), reserved.clone()), cleanup).await.is_empty() {
+        if self.due_entries(&NeededImages::of(&self.store.view(), reserved.clone()), cleanup).await.is_empty() {
             return Ok(Vec::new());
         }
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
@@ -74,8 +74,8 @@ impl NodeImages {
             }
         }
         let mut removed = Vec::new();
-        for (name, entry) in self.due(&needed_images, cleanup).await {
-            let image = self.engine.image(&name).await?.filter(|image| is_ours(&name, &entry, image));
+        for (name, entry) in self.due_entries(&needed_images, cleanup).await {
+            let image = self.engine.image(&name).await?.filter(|image| is_managed(&name, &entry, image));
             let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));
             // Check again: Docker is slow, and an apply or build may have happened in the meantime.
             let reserved = self.reserved();
@@ -107,57 +107,57 @@ impl NodeImages {
     }
 
     /// Returns the entries that are due for removal.
-    async fn due(&self, needed_images: &NeededImages, cleanup: Cleanup) -> Entries {
+    async fn due_entries(&self, needed_images: &NeededImages, cleanup: Cleanup) -> Entries {
         let is_low_on_space = self.images.as_ref().is_some_and(|images| images.is_low_on_disk());
         let now = self.clock.monotonic();
-        let mut due = Entries::new();
+        let mut due_entries = Entries::new();
         let collect_due = |entries: &mut Entries| {
             for (name, entry) in entries {
                 if needed_images.contains(name, entry) {
                     entry.unneeded_since = None;
                     continue;
                 }
-                let is_pushed_now = entry.pin.is_none() && entry.id.is_none();
+                let is_being_pushed = entry.pin.is_none() && entry.id.is_none();
                 let ttl = match cleanup {
                     Cleanup::Routine if entry.pin.is_some() => Duration::ZERO,
-                    Cleanup::Routine if is_low_on_space && !is_pushed_now => UNPINNED_LOW_SPACE_TTL,
-                    Cleanup::Prune | Cleanup::DryRun if !is_pushed_now => Duration::ZERO,
+                    Cleanup::Routine if is_low_on_space && !is_being_pushed => UNPINNED_LOW_SPACE_TTL,
+                    Cleanup::Prune | Cleanup::DryRun if !is_being_pushed => Duration::ZERO,
                     Cleanup::Routine | Cleanup::Prune | Cleanup::DryRun => UNPINNED_TTL,
                 };
                 let is_postponed = cleanup == Cleanup::Routine && now < entry.next_try;
                 let unneeded_since = *entry.unneeded_since.get_or_insert(now);
                 let has_expired = now >= unneeded_since + ttl;
                 if has_expired && !is_postponed {
-                    due.insert(name.clone(), entry.clone());
+                    due_entries.insert(name.clone(), entry.clone());
                 }
             }
         };
-        self.inventory.change(collect_due).await;
-        due
+        self.inventory.update(collect_due).await;
+        due_entries
     }
 
     async fn postpone(&self, name: &str) {
         let next_try = self.clock.monotonic() + RETRY_DELAY;
-        self.inventory.change(|entries| entries.get_mut(name).map(|entry| entry.next_try = next_try)).await;
+        self.inventory.update(|entries| entries.get_mut(name).map(|entry| entry.next_try = next_try)).await;
     }
 
     /// Pushes the pinned images that Docker obtained elsewhere to the image store, unless the store has fetched them in
     /// the meantime.
     pub(crate) async fn store_pulled(&self) {
         let Some(images) = &self.images else { return };
-        let waiting = self.inventory.change(|entries| {
+        let waiting = self.inventory.update(|entries| {
             let waiting = entries.iter().filter(|(_, entry)| entry.waits_for_store);
             Vec::from_iter(waiting.filter_map(|(name, entry)| Some((name.clone(), entry.pin.as_ref()?.parse().ok()?))))
         });
         for (name, pin) in waiting.await {
             let Some(needed) = jaco_image_store::needed_images(&self.store.view()).remove(&pin) else { continue };
             if images.fetch_copy(&needed).await.is_err()
-                && let Err(error) = self.store_stand_in(images, &name, pin).await
+                && let Err(error) = self.store_substitute(images, &name, pin).await
             {
                 tracing::warn!(image = %name, %error, "cannot push the image from Docker to the image store");
             }
             // Try only once, because Docker has to compress the image for each attempt.
-            self.inventory.change(|entries| entries.get_mut(&name).map(|entry| entry.waits_for_store = false)).await;
+            self.inventory.update(|entries| entries.get_mut(&name).map(|entry| entry.waits_for_store = false)).await;
         }
     }
 }

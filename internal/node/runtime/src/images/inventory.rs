@@ -51,18 +51,18 @@ impl Inventory {
     }
 
     pub(super) async fn insert(&self, name: &str, entry: Entry) {
-        self.change(|entries| entries.insert(name.to_owned(), entry)).await;
+        self.update(|entries| entries.insert(name.to_owned(), entry)).await;
     }
 
     pub(super) async fn remove(&self, name: &str) {
-        self.change(|entries| entries.remove(name)).await;
+        self.update(|entries| entries.remove(name)).await;
     }
 
     /// Modifies the entries, and writes the file if its content changed.
-    pub(super) async fn change<T>(&self, change: impl FnOnce(&mut Entries) -> T) -> T {
+    pub(super) async fn update<T>(&self, update: impl FnOnce(&mut Entries) -> T) -> T {
         let mut entries = self.entries.lock().await;
         let before = serde_json::to_vec(&*entries).unwrap_or_default();
-        let result = change(&mut entries);
+        let result = update(&mut entries);
         let after = serde_json::to_vec(&*entries).unwrap_or_default();
         if after != before
             && let Some(path) = self.path.clone()

@@ -16,7 +16,7 @@ pub(crate) struct PinnedImage {
     /// The image name in Docker.
     pub(crate) name: String,
     /// The reference in its registry, or `None` if the image exists only in the cluster.
-    pub(crate) at_registry: Option<String>,
+    pub(crate) registry_reference: Option<String>,
     /// The tag that the digest was resolved from.
     pub(crate) tag: Option<String>,
     /// The image's identity in the image store, or `None` if the store must not or cannot fetch it.
@@ -31,7 +31,7 @@ impl PinnedImage {
         Some(PinnedImage {
             digest: container.pinned_digest()?.to_owned(),
             name: container.engine_image(),
-            at_registry: has_registry.then(|| container.registry_image()),
+            registry_reference: has_registry.then(|| container.registry_image()),
             tag: (has_registry && container.digest.is_some()).then(|| container.image.clone()),
             stored: Image::of(service),
             may_be_pulled: !has_registry || service.pull_policy != PullPolicy::Never,
@@ -74,11 +74,11 @@ fn cause(registry: &Registry, error: EngineError) -> PinnedError {
 
 impl NodeImages {
     /// Whether Docker has the image. If someone else pulled it, it is tagged with JACO's name.
-    pub(crate) async fn has(&self, pinned: &PinnedImage) -> Result<bool, EngineError> {
+    pub(crate) async fn has_image(&self, pinned: &PinnedImage) -> Result<bool, EngineError> {
         if self.engine.image(&pinned.name).await?.is_some() {
             return Ok(true);
         }
-        let Some(reference) = &pinned.at_registry else { return Ok(false) };
+        let Some(reference) = &pinned.registry_reference else { return Ok(false) };
         if self.engine.image(reference).await?.is_none() {
             return Ok(false);
         }
@@ -90,7 +90,7 @@ impl NodeImages {
         self.inventory.insert(&pinned.name, pinned.entry()).await;
         self.engine.tag(reference, &pinned.name).await?;
         self.inventory.insert(&pinned.name, Entry { waits_for_store: true, ..pinned.entry() }).await;
-        self.pulled.notify_one();
+        self.push_pending.notify_one();
         Ok(())
     }
 
@@ -106,9 +106,11 @@ impl NodeImages {
         let mut result = Err(PinnedError::from(ImageError::Missing));
         let mut is_rate_limited = false;
         if let (Some(images), Some(image)) = (&self.images, &pinned.stored) {
-            for form in [ManifestSource::Original, ManifestSource::Substitute] {
-                let (pulled, failure) = match images.serve_pull(image, form).await {
-                    Ok(registry) => (self.pull_offer(&registry, pinned, platform, &progress).await, registry.failure()),
+            for source in [ManifestSource::Original, ManifestSource::Substitute] {
+                let (pulled, failure) = match images.serve_pull(image, source).await {
+                    Ok(registry) => {
+                        (self.pull_from_store(&registry, pinned, platform, &progress).await, registry.failure())
+                    }
                     Err(error) => (Err(error.clone().into()), Some(error)),
                 };
                 if matches!(&pulled, Err(PinnedError::Engine(error)) if error.is_out_of_space()) {
@@ -116,7 +118,7 @@ impl NodeImages {
                 }
                 is_rate_limited |= failure.is_some_and(|failure| failure.is_rate_limited());
                 // Keep the first error, which is more informative than a missing substitute image.
-                if pulled.is_ok() || form == ManifestSource::Original {
+                if pulled.is_ok() || source == ManifestSource::Original {
                     result = pulled;
                 }
                 if result.is_ok() {
@@ -124,21 +126,21 @@ impl NodeImages {
                 }
             }
         }
-        if let (Err(error), Some(reference), false) = (&result, &pinned.at_registry, is_rate_limited) {
+        if let (Err(error), Some(reference), false) = (&result, &pinned.registry_reference, is_rate_limited) {
             tracing::debug!(image = %reference, %error, "cannot pull the image through the image store; pulling from its registry");
             self.pull(reference, Some(&pinned.digest), platform, auth, progress).await?;
             result = Ok(self.adopt(pinned, reference).await?);
         }
         result?;
         // A cleanup during the pull would not have found the name, and may have dropped its entry.
-        self.inventory.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
+        self.inventory.update(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
         if let Err(error) = self.move_tag(pinned).await {
             tracing::warn!(image = %pinned.name, %error, "pulled the image, but cannot tag it");
         }
         Ok(())
     }
 
-    async fn pull_offer(
+    async fn pull_from_store(
         &self,
         registry: &Registry,
         pinned: &PinnedImage,
@@ -199,8 +201,8 @@ impl NodeImages {
         let entry = self.inventory.get(name).await;
         call.await?;
         let (Ok(before), Ok(Some(after))) = (before, id().await) else { return Ok(()) };
-        let was_ours = entry.as_ref().is_some_and(|entry| entry.id == before);
-        if before.is_some() && !was_ours {
+        let was_managed = entry.as_ref().is_some_and(|entry| entry.id == before);
+        if before.is_some() && !was_managed {
             return Ok(());
         }
         // The image that had the name may now be untagged, so track it by ID.
@@ -224,7 +226,7 @@ impl NodeImages {
     }
 
     /// Pushes a pinned image that Docker pulled directly to the image store, as a substitute for the pinned digest.
-    pub(super) async fn store_stand_in(
+    pub(super) async fn store_substitute(
         &self,
         images: &Arc<Images>,
         name: &str,

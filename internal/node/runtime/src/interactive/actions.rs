@@ -84,7 +84,7 @@ pub fn start_action(runtime: Arc<Runtime>, action: Action, inputs: Inputs) -> Ev
         drop(output.0.send(result.map(Event::ExitCode)).await);
     });
     Box::pin(stream::poll_fn(move |context| {
-        let _owned_by_the_events = &task;
+        let _keep_task_alive = &task;
         events.poll_recv(context)
     }))
 }
@@ -94,10 +94,10 @@ async fn serve(runtime: &Runtime, action: Action, inputs: Inputs, output: &Outpu
     let engine = runtime.engine();
     match action {
         Action::Run { deployment, revision, service, command } => {
-            let first_size = command.terminal.map(Input::Size);
+            let initial_size = command.terminal.map(Input::Size);
             let has_input = command.stdin;
-            let (attached, _until_the_end) = runtime.run_one_off(&deployment, revision, &service, command).await?;
-            let inputs = stream::iter(first_size).chain(inputs).boxed();
+            let (attached, _cleanup_guard) = runtime.run_one_off(&deployment, revision, &service, command).await?;
+            let inputs = stream::iter(initial_size).chain(inputs).boxed();
             return relay(engine, attached, has_input, inputs, output).await;
         }
         Action::CopyFrom { container, path } => {
@@ -130,9 +130,9 @@ async fn relay(
     mut inputs: Inputs,
     output: &Output,
 ) -> Result<i32, UserError> {
-    let StartedExec { id, mut input, output: mut printed } = attached;
+    let StartedExec { id, mut input, output: mut container_output } = attached;
     // Ignore errors, because the container may have closed its input or exited.
-    let feed = async {
+    let forward_input = async {
         while let Some(message) = inputs.next().await {
             match message {
                 Input::Bytes(bytes) => drop(input.write_all(&bytes).await),
@@ -144,8 +144,8 @@ async fn relay(
         }
         std::future::pending().await
     };
-    let print = async {
-        while let Some((stream, bytes)) = printed.try_next().await? {
+    let forward_output = async {
+        while let Some((stream, bytes)) = container_output.try_next().await? {
             output
                 .send(match stream {
                     OutputStream::Stdout => Event::Stdout(bytes.into()),
@@ -156,8 +156,8 @@ async fn relay(
         Ok(i32::try_from(engine.wait(&id).await?).unwrap_or(-1))
     };
     tokio::select! {
-        result = print => result,
-        never = feed => never,
+        result = forward_output => result,
+        never = forward_input => never,
     }
 }
 

@@ -19,13 +19,13 @@ pub async fn start_command(
     command: ExecCommand,
     inputs: Inputs,
 ) -> Result<Events, UserError> {
-    let Execution { input, output, handle, hang_up } = runtime.exec(container, command).await.map_err(not_started)?;
-    let feeding = Some(feed(input, inputs, handle.clone()).boxed());
-    let command = RunningCommand { output, feeding, handle, hang_up };
+    let Execution { input, output, handle, hang_up } = runtime.exec(container, command).await.map_err(start_error)?;
+    let input_forwarder = Some(forward_input(input, inputs, handle.clone()).boxed());
+    let command = RunningCommand { output, input_forwarder, handle, hang_up };
     Ok(Box::pin(stream::unfold(Some(command), |command| async move { Some(command?.next().await) })))
 }
 
-fn not_started(error: EngineError) -> UserError {
+fn start_error(error: EngineError) -> UserError {
     if matches!(error, EngineError::Timeout { .. }) {
         return InteractiveError::StartTimedOut(error).into();
     }
@@ -33,7 +33,7 @@ fn not_started(error: EngineError) -> UserError {
 }
 
 /// Forwards the client's messages to the command, and then closes its input.
-async fn feed(mut input: ExecInput, mut inputs: Inputs, handle: ExecHandle) {
+async fn forward_input(mut input: ExecInput, mut inputs: Inputs, handle: ExecHandle) {
     while let Some(message) = inputs.next().await {
         match message {
             // Ignore errors: a command that closed its input keeps running, and its terminal can still be resized.
@@ -55,7 +55,7 @@ struct RunningCommand {
     hang_up: HangUp,
     output: stream::BoxStream<'static, Result<(OutputStream, bytes::Bytes), EngineError>>,
     /// Forwards the client's messages. `None` once they have ended.
-    feeding: Option<BoxFuture<'static, ()>>,
+    input_forwarder: Option<BoxFuture<'static, ()>>,
     handle: ExecHandle,
 }
 
@@ -77,10 +77,10 @@ impl RunningCommand {
     }
 
     async fn next_chunk(&mut self) -> Option<Result<(OutputStream, bytes::Bytes), EngineError>> {
-        if let Some(feeding) = &mut self.feeding {
+        if let Some(input_forwarder) = &mut self.input_forwarder {
             tokio::select! {
                 chunk = self.output.next() => return chunk,
-                () = feeding => self.feeding = None,
+                () = input_forwarder => self.input_forwarder = None,
             }
         }
         self.output.next().await

@@ -51,18 +51,18 @@ pub(crate) enum StartDenied {
         owner: NodeId,
     },
     /// The container was created for an earlier epoch of the slot.
-    #[error("the exclusive slot is in epoch {held}, but the container was created {}", epoch_text(*made))]
+    #[error("the exclusive slot is in epoch {slot_epoch}, but the container was created {}", epoch_text(*container_epoch))]
     EpochMismatch {
         /// The slot's epoch.
-        held: u64,
+        slot_epoch: u64,
         /// The container's epoch, if it has one.
-        made: Option<u64>,
+        container_epoch: Option<u64>,
     },
     /// The container may take longer to stop than the cluster waits before it reassigns the slot.
-    #[error("the container may take {wanted:?} to stop, but the exclusive slot allows only {allowed:?}")]
+    #[error("the container may take {stop_timeout:?} to stop, but the exclusive slot allows only {allowed:?}")]
     StopTooSlow {
         /// The container's stop timeout.
-        wanted: Duration,
+        stop_timeout: Duration,
         /// The time that the slot allows.
         allowed: Duration,
     },
@@ -78,13 +78,13 @@ impl StartGate {
     pub(crate) async fn confirm(
         &self,
         replica: &ReplicaId,
-        made: Option<u64>,
+        container_epoch: Option<u64>,
         grace: Option<Duration>,
     ) -> Result<(), StartDenied> {
         self.check_lease()?;
         let read = tokio::time::timeout(READ_TIMEOUT, self.store.linearizable_view()).await;
         let view = read.map_err(|_elapsed| StartDenied::TimedOut)?.map_err(StartDenied::ReadFailed)?;
-        self.check_slot(&view, replica, made, ExclusiveSlot::time_to_stop(grace))?;
+        self.check_slot(&view, replica, container_epoch, ExclusiveSlot::time_to_stop(grace))?;
         self.check_lease()
     }
 
@@ -99,19 +99,19 @@ impl StartGate {
         &self,
         view: &View,
         replica: &ReplicaId,
-        made: Option<u64>,
-        wanted: Duration,
+        container_epoch: Option<u64>,
+        stop_timeout: Duration,
     ) -> Result<(), StartDenied> {
         let slot =
             view.get::<ExclusiveSlot>(replica.as_str()).filter(|slot| !slot.released).ok_or(StartDenied::Unassigned)?;
         if slot.owner != self.node {
             return Err(StartDenied::OwnedByOtherNode { owner: slot.owner });
         }
-        if made != Some(slot.epoch) {
-            return Err(StartDenied::EpochMismatch { held: slot.epoch, made });
+        if container_epoch != Some(slot.epoch) {
+            return Err(StartDenied::EpochMismatch { slot_epoch: slot.epoch, container_epoch });
         }
         match slot.stop_within {
-            Some(allowed) if allowed < wanted => Err(StartDenied::StopTooSlow { wanted, allowed }),
+            Some(allowed) if allowed < stop_timeout => Err(StartDenied::StopTooSlow { stop_timeout, allowed }),
             Some(_) | None => Ok(()),
         }
     }

@@ -24,7 +24,7 @@ fn permits(lease: Option<Lease>) -> ExclusivePermits {
 
 #[tokio::test]
 async fn a_lease_is_translated_from_the_boot_time_clock_to_the_monotonic_clock() {
-    let lease = |until| Some(Lease { until, stop_within: 10 * SECOND });
+    let lease = |until| Some(Lease { expires_at: until, stop_within: 10 * SECOND });
     let held = permits(lease(1_004 * SECOND));
     assert_eq!((held.lease_until, held.stop_within), (Some(54_000), 10 * SECOND));
     assert!(held.has_lease(NOW));
@@ -42,18 +42,18 @@ async fn a_lease_is_translated_from_the_boot_time_clock_to_the_monotonic_clock()
 
 #[tokio::test]
 async fn only_slots_of_this_node_count() {
-    let held = permits(Some(Lease { until: 1_004 * SECOND, stop_within: SECOND }));
+    let held = permits(Some(Lease { expires_at: 1_004 * SECOND, stop_within: SECOND }));
     let may = |id: &str| held.may_start(&ReplicaId::new(id).unwrap(), NOW);
     assert!(may("a-b-0"));
     assert!(!may("a-b-1") && !may("a-b-2") && !may("a-b-3"));
-    let short = permits(Some(Lease { until: 1_001 * SECOND, stop_within: SECOND }));
+    let short = permits(Some(Lease { expires_at: 1_001 * SECOND, stop_within: SECOND }));
     assert!(short.has_lease(NOW) && !short.may_start(&ReplicaId::new("a-b-0").unwrap(), NOW));
 }
 
 #[test]
 fn a_lease_is_never_replaced_by_a_shorter_one() {
     let handle = LeaseHandle::default();
-    let lease = |until| Lease { until: until * SECOND, stop_within: SECOND };
+    let lease = |until| Lease { expires_at: until * SECOND, stop_within: SECOND };
     handle.renew(lease(10));
     handle.renew(lease(7));
     assert_eq!(handle.get(), Some(lease(10)));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
 
-use super::{Facts, SUSTAINED_MS, Wanted, restart_delay};
+use super::{Facts, STABLE_UPTIME_MS, WantedReplica, restart_delay};
 use crate::engine::Container;
 
 /// Exit codes from this value up mean a signal, or that Docker lost track of the process.
@@ -41,15 +41,15 @@ pub enum ExitCause {
 
 impl ExitCause {
     /// Returns the cause, assuming that the container has exited.
-    pub(super) fn of(wanted: &Wanted<'_>, container: &Container, facts: &Facts<'_>) -> Self {
-        let has_own_stop_signal = wanted.service.container.stop_signal.is_some();
-        if facts.signals.was_signaled_to_stop(container, has_own_stop_signal) && wanted.is_task() {
-            return if facts.watched { ExitCause::Signal } else { ExitCause::Shutdown };
+    pub(super) fn of(wanted: &WantedReplica<'_>, container: &Container, facts: &Facts<'_>) -> Self {
+        let has_custom_stop_signal = wanted.service.container.stop_signal.is_some();
+        if facts.signals.was_signaled_to_stop(container, has_custom_stop_signal) && wanted.is_task() {
+            return if facts.was_watched { ExitCause::Signal } else { ExitCause::Shutdown };
         }
-        let has_exited_meanwhile = wanted.service.restart != RestartMode::Always
+        let exited_while_unwatched = wanted.service.restart != RestartMode::Always
             && container.exit_code < MIN_SIGNAL_EXIT_CODE
             && container.finished_at_ms >= Some(facts.engine_since_ms);
-        if facts.watched || has_exited_meanwhile { ExitCause::Process } else { ExitCause::Shutdown }
+        if facts.was_watched || exited_while_unwatched { ExitCause::Process } else { ExitCause::Shutdown }
     }
 }
 
@@ -87,6 +87,6 @@ impl RestartPolicy {
     pub(super) fn window_ms(self) -> u64 {
         self.limits
             .window
-            .map_or(if self.limits.max_attempts.is_some() { u64::MAX } else { SUSTAINED_MS }, milliseconds)
+            .map_or(if self.limits.max_attempts.is_some() { u64::MAX } else { STABLE_UPTIME_MS }, milliseconds)
     }
 }

@@ -18,9 +18,9 @@ pub struct Facts<'a> {
     pub caught_up: bool,
     /// Whether the containers were watched continuously since the last plan. If not, an exited container does not count
     /// as a failure.
-    pub watched: bool,
+    pub was_watched: bool,
     /// Whether observations are being written, so the committed ones may be about to change.
-    pub reporting: bool,
+    pub is_reporting: bool,
     /// The node's permission to run exclusive replicas.
     pub permits: &'a ExclusivePermits,
     /// This cluster's containers on this node, by ID.
@@ -34,7 +34,7 @@ pub struct Facts<'a> {
     /// Volumes that are being copied. No container may run on them.
     pub locked_volumes: &'a BTreeSet<String>,
     /// Replicas whose volumes a backup has frozen or is about to freeze. Their steps are deferred.
-    pub settled: &'a BTreeSet<ReplicaId>,
+    pub frozen: &'a BTreeSet<ReplicaId>,
     /// The wall clock time at which the host booted or Docker came back up. A container that exited earlier may have
     /// been stopped by a shutdown.
     pub engine_since_ms: u64,

@@ -16,7 +16,7 @@ impl Interruption {
     pub(super) fn advance(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
         container.filter(|container| !container.is_up() && container.started_at_ms.is_some())?;
         let now = facts.now.mono_ms;
-        let found = if facts.watched { before? } else { Interruption { found_at: now, caught_up_at: None } };
+        let found = if facts.was_watched { before? } else { Interruption { found_at: now, caught_up_at: None } };
         Some(Interruption { caught_up_at: found.caught_up_at.or(facts.caught_up.then_some(now)), ..found })
     }
 }

@@ -14,7 +14,7 @@ use jaco_types::{
 };
 
 use super::interruption::Interruption;
-use super::{ExitCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, is_serving};
+use super::{ExitCause, FinalState, MAX_FAILURES, RestartPolicy, STABLE_UPTIME_MS, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::{Now, Stopwatch};
 pub use failed_run::FailedRun;
@@ -28,24 +28,24 @@ const FLAP_THRESHOLD: usize = 3;
 const ENGINE_SHUTDOWN_WINDOW_MS: u64 = 20_000;
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Run {
+pub struct ContainerRun {
     /// The container ID.
     pub container: String,
     /// The start time, by Docker's clock.
     pub started_at_ms: Option<u64>,
 }
 
-impl Run {
+impl ContainerRun {
     /// Returns the latest run of a container.
     pub fn of(container: &Container) -> Self {
-        Run { container: container.id.clone(), started_at_ms: container.started_at_ms }
+        ContainerRun { container: container.id.clone(), started_at_ms: container.started_at_ms }
     }
 }
 
 /// A route's port on which a run under health verification does not accept connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ClosedPort {
-    run: Run,
+    run: ContainerRun,
     pub(super) port: u16,
     /// The monotonic time of the run's first refused connection. A wall clock change must not fail the verification.
     pub(super) since_ms: u64,
@@ -99,7 +99,7 @@ impl Problem {
 
 /// The in-memory state of one replica, kept between plans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Memory {
+pub struct ReplicaMemory {
     /// The replica generation that this state belongs to.
     pub generation: u64,
     /// The attempt that this state belongs to.
@@ -115,11 +115,11 @@ pub struct Memory {
     /// Whether a volume lock is the only reason that the container was stopped.
     pub(super) is_stopped_for_lock: bool,
     /// The last run whose exit or failed health check was counted, so that each counts only once.
-    pub counted_run: Option<Run>,
+    pub counted_run: Option<ContainerRun>,
     /// How the last failed run ended.
     pub failed_run: Option<FailedRun>,
     /// The recent exit and OOM kills that are reported to users.
-    pub mishaps: FailureHistory,
+    pub failure_history: FailureHistory,
     /// The earliest monotonic time of the next attempt.
     pub retry_at: Option<u64>,
     /// `retry_at` on the wall clock. Set only after a container failure, not after a failed step.
@@ -135,19 +135,19 @@ pub struct Memory {
     /// The number of consecutive failed steps.
     pub failed_steps: u32,
     /// The serving run, and the wall clock time at which it began serving.
-    pub running_since: Option<(Run, u64)>,
+    pub running_since: Option<(ContainerRun, u64)>,
     /// How long that run has been serving, for health verification.
-    pub(super) serving_for: Stopwatch,
+    pub(super) serving_time: Stopwatch,
     /// The last run that was seen running and its uptime, for health verification.
-    pub(super) up_for: Option<(Run, Stopwatch)>,
+    pub(super) uptime: Option<(ContainerRun, Stopwatch)>,
     /// The run that passed the final check of health verification.
-    pub passed: Option<Run>,
+    pub verified_run: Option<ContainerRun>,
     /// The closed port that the last check of the routes' ports found, if any.
-    pub(super) closed: Option<ClosedPort>,
+    pub(super) closed_port: Option<ClosedPort>,
     /// Containers that were removed from routing before their stop, with the monotonic time of the removal.
     pub withdrawing: BTreeMap<String, u64>,
     /// Containers that the runtime or the guard is stopping. Their next exit is not a failure.
-    pub halted: BTreeSet<String>,
+    pub expected_stops: BTreeSet<String>,
     /// Monotonic times of recent failures.
     pub recent_failures: Vec<u64>,
     /// Set after a reboot or a Docker restart, until the container is running again.
@@ -158,7 +158,7 @@ pub struct Memory {
     /// The last ten states.
     pub history: Vec<StateChange>,
     /// The last failure, which is undone if a Docker shutdown turns out to have caused it.
-    pub(super) undo: Option<CountedFailure>,
+    pub(super) last_failure: Option<CountedFailure>,
 }
 
 /// Returns the wall clock time at which a container's last run ended, or the current time if it is still running.
@@ -166,25 +166,27 @@ fn end_ms(container: &Container, now: Now) -> u64 {
     if container.is_up() { now.wall_ms } else { container.finished_at_ms.unwrap_or(now.wall_ms) }
 }
 
-impl Memory {
+impl ReplicaMemory {
     /// Restores the state from the committed observation after a daemon restart.
     pub fn from_observed(observed: &ReplicaObserved) -> Self {
-        let run =
-            observed.container_id.clone().map(|container| Run { container, started_at_ms: observed.started_at_ms });
+        let run = observed
+            .container_id
+            .clone()
+            .map(|container| ContainerRun { container, started_at_ms: observed.started_at_ms });
         let failed = observed.failures > 0 || observed.code.is_some();
         let is_running = observed.state == ReplicaState::Running;
-        Memory {
+        ReplicaMemory {
             generation: observed.generation,
             attempt: observed.attempt,
             failures: observed.failures,
             restart_count: observed.restart_count,
-            passed: if is_running && observed.trial.is_none() { run.clone() } else { None },
+            verified_run: if is_running && observed.trial.is_none() { run.clone() } else { None },
             counted_run: if failed && !is_running { run } else { None },
             failed_run: failed.then(|| FailedRun::read(&observed.details)),
             history: observed.history.clone(),
-            mishaps: observed.mishaps.clone(),
+            failure_history: observed.mishaps.clone(),
             final_state: FinalState::of(observed),
-            ..Memory::default()
+            ..ReplicaMemory::default()
         }
     }
 
@@ -193,28 +195,28 @@ impl Memory {
         if (self.generation, self.attempt) == (desired.generation, desired.attempt) {
             return;
         }
-        let fresh = Memory::default();
+        let defaults = ReplicaMemory::default();
         let stays_completed = self.generation == desired.generation && self.policy.is_success(0);
         self.final_state.take_if(|state| *state == FinalState::Failed || !stays_completed);
         if self.generation != desired.generation {
             self.restart_count = 0;
-            self.mishaps.last_ending = None;
-            self.passed = None;
-            self.closed = None;
+            self.failure_history.last_ending = None;
+            self.verified_run = None;
+            self.closed_port = None;
             self.image = ImageState::Unknown;
         } else if self.image == ImageState::Failed {
             self.image = ImageState::Unknown;
         }
         self.generation = desired.generation;
         self.attempt = desired.attempt;
-        self.failures = fresh.failures;
+        self.failures = defaults.failures;
         self.failed_run = None;
-        self.attempt_now();
+        self.clear_backoff();
         self.problem = None;
         self.failed_steps = 0;
         self.failed_pulls = 0;
         self.recent_failures.clear();
-        self.undo = None;
+        self.last_failure = None;
     }
 
     /// Updates the state from the replica's container. A container that a shutdown stopped is restarted without
@@ -225,9 +227,9 @@ impl Memory {
         if self.final_state.is_some() {
             return;
         }
-        let run = Run::of(container);
-        if container.is_up() && self.up_for.as_ref().is_none_or(|(known, _)| *known != run) {
-            self.up_for = container.started_at_ms.map(|started_ms| (run.clone(), Stopwatch::since(started_ms, now)));
+        let run = ContainerRun::of(container);
+        if container.is_up() && self.uptime.as_ref().is_none_or(|(known_run, _)| *known_run != run) {
+            self.uptime = container.started_at_ms.map(|started_ms| (run.clone(), Stopwatch::since(started_ms, now)));
         }
         if is_serving(container, now) {
             self.record_serving(container, run, now);
@@ -239,33 +241,36 @@ impl Memory {
             return;
         }
         // Wait before reporting a result, because it cannot be undone once the leader has acted on it.
-        let shutdown_by = signaled_at.unwrap_or(now.mono_ms) + ENGINE_SHUTDOWN_WINDOW_MS;
-        if has_exited && cause == ExitCause::Signal && !self.halted.contains(&container.id) && now.mono_ms < shutdown_by
+        let shutdown_deadline = signaled_at.unwrap_or(now.mono_ms) + ENGINE_SHUTDOWN_WINDOW_MS;
+        if has_exited
+            && cause == ExitCause::Signal
+            && !self.expected_stops.contains(&container.id)
+            && now.mono_ms < shutdown_deadline
         {
             self.signaled_at = signaled_at.or(Some(now.mono_ms));
-            self.retry_at = Some(shutdown_by);
+            self.retry_at = Some(shutdown_deadline);
             return;
         }
-        let ran = self.served_ms(container, &run, now);
+        let served_ms = self.served_ms(container, &run, now);
         self.counted_run = Some(run);
         self.running_since = None;
-        self.passed = None;
-        if has_exited && self.halted.remove(&container.id) {
+        self.verified_run = None;
+        if has_exited && self.expected_stops.remove(&container.id) {
             return;
         }
         if has_exited && cause == ExitCause::Shutdown {
-            self.attempt_now();
+            self.clear_backoff();
             return;
         }
-        if ran >= self.policy.window_ms() {
+        if served_ms >= self.policy.window_ms() {
             self.failures = 0;
         }
-        self.undo = Some(CountedFailure { at_ms: now.mono_ms, failures_before: self.failures });
+        self.last_failure = Some(CountedFailure { at_ms: now.mono_ms, failures_before: self.failures });
         if has_exited && cause == ExitCause::Process && self.policy.is_success(container.exit_code) {
             self.final_state = Some(FinalState::Completed);
             self.failures = 0;
             // An earlier failure is no longer the most recent exit.
-            self.mishaps.last_ending = None;
+            self.failure_history.last_ending = None;
             return;
         }
         self.failures += 1;
@@ -274,7 +279,7 @@ impl Memory {
         self.recent_failures.push(now.mono_ms);
         let failed_run = FailedRun::of(container, cause);
         let at_ms = end_ms(container, now);
-        self.mishaps.last_ending =
+        self.failure_history.last_ending =
             Some(LastEnding { at_ms, exit_code: failed_run.exit_code, out_of_memory: failed_run.oom_killed });
         self.failed_run = Some(failed_run);
         let delay = self.policy.delay_ms(self.failures);
@@ -282,21 +287,21 @@ impl Memory {
         self.next_attempt_ms = Some(now.wall_ms + delay);
     }
 
-    /// Records that the container is on a locked volume. Must be called before [`Memory::update`], which clears the
-    /// container's entry in `halted`.
+    /// Records that the container is on a locked volume. Must be called before [`ReplicaMemory::update`], which clears the
+    /// container's entry in `expected_stops`.
     pub(super) fn record_volume_lock(&mut self, container: &Container) {
-        let has_failed = self.counted_run == Some(Run::of(container));
-        if self.halted.contains(&container.id) && !has_failed {
+        let has_failed = self.counted_run == Some(ContainerRun::of(container));
+        if self.expected_stops.contains(&container.id) && !has_failed {
             self.is_stopped_for_lock = true;
         }
     }
 
     /// Records an OOM kill whose event was lost while the daemon was down. Docker still reports that the run had one.
     fn record_missed_oom_kill(&mut self, container: &Container, now: Now) {
-        let is_known = self.mishaps.memory_kills_ms.last().copied() >= container.started_at_ms;
+        let is_known = self.failure_history.memory_kills_ms.last().copied() >= container.started_at_ms;
         if container.oom_killed && !is_known {
             let at_ms = end_ms(container, now);
-            self.mishaps.record_oom_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
+            self.failure_history.record_oom_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
         }
     }
 
@@ -308,47 +313,47 @@ impl Memory {
     /// Records the dependencies that have no running replica. When one of them starts, a failed container is restarted
     /// immediately.
     pub fn record_dependencies(&mut self, missing: BTreeSet<ServiceName>) {
-        let came_up = self.missing_dependencies.iter().any(|service| !missing.contains(service));
+        let dependency_started = self.missing_dependencies.iter().any(|service| !missing.contains(service));
         self.missing_dependencies = missing;
-        if came_up && self.failures > 0 && self.problem.is_none() {
-            self.attempt_now();
+        if dependency_started && self.failures > 0 && self.problem.is_none() {
+            self.clear_backoff();
         }
     }
 
-    fn attempt_now(&mut self) {
+    fn clear_backoff(&mut self) {
         self.retry_at = None;
         self.next_attempt_ms = None;
     }
 
-    fn record_serving(&mut self, container: &Container, run: Run, now: Now) {
+    fn record_serving(&mut self, container: &Container, run: ContainerRun, now: Now) {
         // The container is healthy again. If its health check fails again in this run, or the run ends, that counts as
         // a new failure.
         if self.counted_run.as_ref() == Some(&run) {
             self.counted_run = None;
         }
         let since = match (&self.running_since, container.health) {
-            (Some((known, since)), _) if *known == run => *since,
+            (Some((known_run, since)), _) if *known_run == run => *since,
             (_, None) => container.started_at_ms.unwrap_or(now.wall_ms),
             (_, Some(_)) => now.wall_ms,
         };
-        if self.running_since.as_ref().is_none_or(|(known, _)| *known != run) {
-            self.serving_for = Stopwatch::since(since, now);
+        if self.running_since.as_ref().is_none_or(|(known_run, _)| *known_run != run) {
+            self.serving_time = Stopwatch::since(since, now);
         }
         self.running_since = Some((run, since));
         if now.wall_ms.saturating_sub(since) >= self.policy.window_ms() {
             self.failures = 0;
         }
-        if now.wall_ms.saturating_sub(since) >= SUSTAINED_MS {
+        if now.wall_ms.saturating_sub(since) >= STABLE_UPTIME_MS {
             self.recent_failures.clear();
             self.failed_steps = 0;
         }
     }
 
     /// Returns how long the failed run had been serving, in milliseconds.
-    fn served_ms(&self, container: &Container, run: &Run, now: Now) -> u64 {
+    fn served_ms(&self, container: &Container, run: &ContainerRun, now: Now) -> u64 {
         let end = end_ms(container, now);
         match &self.running_since {
-            Some((known, since)) if known == run => end.saturating_sub(*since),
+            Some((known_run, since)) if known_run == run => end.saturating_sub(*since),
             _ if container.health.is_none() => end.saturating_sub(container.started_at_ms.unwrap_or(end)),
             _ => 0,
         }
@@ -357,12 +362,12 @@ impl Memory {
     /// Handles Docker becoming unavailable: undoes a failure that was counted just before, because Docker's shutdown
     /// caused it.
     pub fn engine_lost(&mut self, now: Now) {
-        if let Some(counted) = self.undo.take()
+        if let Some(counted) = self.last_failure.take()
             && counted.at_ms + ENGINE_SHUTDOWN_WINDOW_MS > now.mono_ms
         {
             self.failures = counted.failures_before;
             self.final_state = None;
-            self.attempt_now();
+            self.clear_backoff();
             self.recent_failures.pop();
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{Node, NodeOperation, NodeState, NodeStatus, Placement, ReplicaId, label};
 
-use super::{Records, is_serving};
+use super::{NodeRecords, is_serving};
 use crate::engine::Container;
 use crate::labels::{epoch_of, replica_of};
 use crate::now::Now;
@@ -30,7 +30,7 @@ pub(crate) enum NodeRecovery {
 
 impl NodeRecovery {
     /// Returns the next phase, based on the node's current status.
-    pub(crate) fn advance(self, records: &Records<'_>, now: Now) -> Self {
+    pub(crate) fn advance(self, records: &NodeRecords<'_>, now: Now) -> Self {
         let status = records.view.get::<NodeStatus>(&records.node.to_string());
         if status.is_some_and(|status| status.is_unresponsive() || status.state == NodeState::Joining) {
             return NodeRecovery::NotReady;
@@ -55,7 +55,7 @@ impl NodeRecovery {
     /// container.
     pub(crate) fn expected(
         self,
-        records: &Records<'_>,
+        records: &NodeRecords<'_>,
         containers: &BTreeMap<String, Container>,
         now: Now,
     ) -> BTreeSet<ReplicaId> {
@@ -72,22 +72,23 @@ impl NodeRecovery {
     }
 }
 
-fn is_expected(records: &Records<'_>, id: &ReplicaId, container: &Container, now: Now) -> bool {
+fn is_expected(records: &NodeRecords<'_>, id: &ReplicaId, container: &Container, now: Now) -> bool {
     let (view, key) = (records.view, records.node.to_string());
     let (Some(node), Some(observed)) = (view.get::<Node>(&key), records.committed.get(id)) else { return false };
     let service = view.active_spec(&observed.deployment).and_then(|spec| spec.services.get(&observed.service));
     let Some(service) = service.filter(|service| service.placement == Placement::Global) else { return false };
 
-    let own_id = ReplicaId::global(&observed.deployment, &observed.service, &node.hostname);
-    let is_same = own_id.is_ok_and(|own| own == *id) && container.label(label::SPEC_HASH) == service.hash().as_str();
-    let gets_replica = service.stopped.is_none() && !node.cordoned && view.get::<NodeOperation>(&key).is_none();
+    let global_id = ReplicaId::global(&observed.deployment, &observed.service, &node.hostname);
+    let is_same_replica = global_id.is_ok_and(|expected_id| expected_id == *id)
+        && container.label(label::SPEC_HASH) == service.hash().as_str();
+    let is_schedulable = service.stopped.is_none() && !node.cordoned && view.get::<NodeOperation>(&key).is_none();
     // Do not keep a stateful container, whose data an operator may have abandoned in the meantime, or an exclusive one,
     // which must stop when its lease expires.
     let has_data = service.is_stateful() || container.anonymous_data().next().is_some();
-    let may_linger = !has_data && epoch_of(container).is_none();
+    let may_keep_running = !has_data && epoch_of(container).is_none();
     // Until the next report, requests are routed to the new replica based on the observation from before the outage.
     let is_same_run =
         observed.container_id.as_ref() == Some(&container.id) && observed.started_at_ms == container.started_at_ms;
-    let is_as_reported = is_same_run && is_serving(container, now);
-    !records.is_desired(id) && is_same && is_as_reported && gets_replica && may_linger
+    let matches_report = is_same_run && is_serving(container, now);
+    !records.is_desired(id) && is_same_replica && matches_report && is_schedulable && may_keep_running
 }

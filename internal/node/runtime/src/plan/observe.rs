@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_types::{
-    AWAITS_HEALTH_DETAIL, ClusterMeta, Endpoint, ErrorCode, FailureHistory, JoinedNetwork, Outgoing, ReplicaId,
-    ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
+    AWAITS_HEALTH_DETAIL, ClusterMeta, Endpoint, ErrorCode, FailureHistory, JoinedNetwork, OutgoingContainer,
+    ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
 };
 
 use super::{
-    FailedRun, FinalState, ImageState, Memory, SUSTAINED_MS, Wanted, World, is_serving, split, start_order,
-    verification,
+    FailedRun, FinalState, ImageState, ReplicaMemory, STABLE_UPTIME_MS, WantedReplica, World, is_serving, split,
+    start_order, verification,
 };
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
@@ -20,28 +20,28 @@ use crate::lease::ExclusivePermits;
 /// Returns a replica's observation without its history, or `None` if the cluster state should have none.
 pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     let committed = world.records.committed.get(id).copied();
-    let Some(wanted) = world.records.wanted.get(id) else { return unwanted(world, id, committed) };
-    let fresh = Memory::default();
-    let memory = world.memory.get(id).unwrap_or(&fresh);
+    let Some(wanted) = world.records.wanted.get(id) else { return observe_undesired(world, id, committed) };
+    let default_memory = ReplicaMemory::default();
+    let memory = world.memory.get(id).unwrap_or(&default_memory);
     let split = split(world, id);
     let outgoing = split
         .outgoing
         .iter()
         .find(|container| is_serving(container, world.facts.now) && !memory.withdrawing.contains_key(&container.id))
-        .map(|container| Outgoing {
+        .map(|container| OutgoingContainer {
             generation: generation_of(committed, container),
             container_id: container.id.clone(),
             endpoints: reported_endpoints(committed, container).unwrap_or_else(|| endpoints(wanted, container)),
         });
     let mut status = status(world, wanted, memory, split.current, outgoing.is_some());
-    if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
-        status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
+    if let Some(current) = split.current.filter(|current| !current.files.preserved_files.is_empty()) {
+        status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.preserved_files.join(", "));
     }
     // An exited container is harmless, so a rollout must not wait forever if Docker cannot remove it.
-    let is_awaited = |old: &&&Container| old.is_up() || memory.problem.is_none();
+    let blocks_rollout = |old: &&&Container| old.is_up() || memory.problem.is_none();
     let is_replaced =
         matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && split.current.is_some();
-    if let Some(old) = split.outgoing.iter().find(is_awaited)
+    if let Some(old) = split.outgoing.iter().find(blocks_rollout)
         && is_replaced
     {
         status.details.insert(jaco_types::OLD_CONTAINER_DETAIL.to_owned(), old.id.clone());
@@ -51,7 +51,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     {
         status.details.insert(jaco_types::SHUTDOWN_DETAIL.to_owned(), "true".to_owned());
     }
-    let serves = status.state == ReplicaState::Running;
+    let serves_traffic = status.state == ReplicaState::Running;
     Some(ReplicaObserved {
         id: id.clone(),
         deployment: wanted.desired.deployment.clone(),
@@ -66,14 +66,14 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         container_id: split.current.map(|container| container.id.clone()),
         image: wanted.service.container.image.clone(),
         endpoints: match split.current {
-            Some(current) if serves => endpoints(wanted, current),
+            Some(current) if serves_traffic => endpoints(wanted, current),
             Some(_) | None => Default::default(),
         },
         outgoing,
         trial: verification::evaluate(world, wanted, memory, split.current).map(|progress| progress.state),
         starting_endpoints: split
             .current
-            .filter(|current| current.is_up() && !serves)
+            .filter(|current| current.is_up() && !serves_traffic)
             .map(|current| endpoints(wanted, current))
             .unwrap_or_default(),
         started_at_ms: split.current.and_then(|container| container.started_at_ms),
@@ -83,19 +83,23 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             .current
             .or(split.outgoing.first().copied())
             .is_some_and(|found| !found.kept_volumes().is_empty() || found.files.has_changed_copy),
-        mishaps: mishaps(world, memory),
+        mishaps: failure_history(world, memory),
         history: Vec::new(),
     })
 }
 
-fn mishaps(world: &World<'_>, memory: &Memory) -> FailureHistory {
+fn failure_history(world: &World<'_>, memory: &ReplicaMemory) -> FailureHistory {
     let is_stored = world.records.view.cluster().is_some_and(ClusterMeta::has_probes);
-    if is_stored { memory.mishaps.clone() } else { FailureHistory::default() }
+    if is_stored { memory.failure_history.clone() } else { FailureHistory::default() }
 }
 
 /// Returns the observation of a replica that is no longer desired: `stopped` without endpoints until its containers are
 /// gone, then `None`.
-fn unwanted(world: &World<'_>, id: &ReplicaId, committed: Option<&ReplicaObserved>) -> Option<ReplicaObserved> {
+fn observe_undesired(
+    world: &World<'_>,
+    id: &ReplicaId,
+    committed: Option<&ReplicaObserved>,
+) -> Option<ReplicaObserved> {
     let committed = committed?;
     let has_containers = !split(world, id).outgoing.is_empty();
     if !world.facts.caught_up {
@@ -110,7 +114,10 @@ fn unwanted(world: &World<'_>, id: &ReplicaId, committed: Option<&ReplicaObserve
         outgoing: None,
         trial: None,
         starting_endpoints: Vec::new(),
-        mishaps: world.memory.get(id).map_or_else(|| committed.mishaps.clone(), |memory| mishaps(world, memory)),
+        mishaps: world
+            .memory
+            .get(id)
+            .map_or_else(|| committed.mishaps.clone(), |memory| failure_history(world, memory)),
         ..committed.clone()
     })
 }
@@ -124,7 +131,7 @@ fn generation_of(committed: Option<&ReplicaObserved>, container: &Container) -> 
     outgoing.map_or(0, |outgoing| outgoing.generation)
 }
 
-fn endpoints(wanted: &Wanted<'_>, container: &Container) -> Vec<Endpoint> {
+fn endpoints(wanted: &WantedReplica<'_>, container: &Container) -> Vec<Endpoint> {
     let endpoint = |network: JoinedNetwork| {
         let address = container.networks.get(&network.scope.engine_name()).copied().flatten()?;
         Some(Endpoint { network: network.key, address })
@@ -137,8 +144,13 @@ fn endpoints(wanted: &Wanted<'_>, container: &Container) -> Vec<Endpoint> {
 fn reported_endpoints(committed: Option<&ReplicaObserved>, container: &Container) -> Option<Vec<Endpoint>> {
     let observed = committed?;
     let reported = [Some(&observed.endpoints), observed.outgoing.as_ref().map(|outgoing| &outgoing.endpoints)];
-    let has = |endpoint: &Endpoint| container.networks.values().any(|address| *address == Some(endpoint.address));
-    reported.into_iter().flatten().find(|endpoints| !endpoints.is_empty() && endpoints.iter().all(has)).cloned()
+    let has_endpoint =
+        |endpoint: &Endpoint| container.networks.values().any(|address| *address == Some(endpoint.address));
+    reported
+        .into_iter()
+        .flatten()
+        .find(|endpoints| !endpoints.is_empty() && endpoints.iter().all(has_endpoint))
+        .cloned()
 }
 
 /// A replica's state, with its reason.
@@ -161,48 +173,54 @@ impl Status {
 
 fn status(
     world: &World<'_>,
-    wanted: &Wanted<'_>,
-    memory: &Memory,
+    wanted: &WantedReplica<'_>,
+    memory: &ReplicaMemory,
     current: Option<&Container>,
     being_replaced: bool,
 ) -> Status {
     let transitional = if being_replaced { ReplicaState::Updating } else { ReplicaState::Pending };
-    let serves =
-        current.is_some_and(|now| is_serving(now, world.facts.now) && !memory.withdrawing.contains_key(&now.id));
+    let serves_traffic = current.is_some_and(|container| {
+        is_serving(container, world.facts.now) && !memory.withdrawing.contains_key(&container.id)
+    });
     match memory.final_state {
         Some(FinalState::Completed) => return Status::plain(ReplicaState::Completed),
-        Some(FinalState::Failed) => return permanently_failed(memory),
+        Some(FinalState::Failed) => return permanent_failure_status(memory),
         None => {}
     }
     // The leader starts the job's next run after this report, so any start in progress must have finished.
     let may_run = world.facts.busy.contains(&wanted.desired.id)
-        || current.is_some_and(|current| current.is_up() || current.state == ProcessState::Changing);
+        || current.is_some_and(|current| current.is_up() || current.state == ProcessState::Transitioning);
     if wanted.desired.role == ReplicaRole::EndedRun && !may_run {
         return Status::plain(ReplicaState::Stopped);
     }
-    if let Some(status) = waiting_for(&start_order::unmet_dependencies(world, wanted, memory)) {
+    if let Some(status) = dependency_status(&start_order::unmet_dependencies(world, wanted, memory)) {
         return status;
     }
-    if current.is_some_and(|current| !serves && world.facts.is_on_locked_volume(current)) {
+    if current.is_some_and(|current| !serves_traffic && world.facts.is_on_locked_volume(current)) {
         return Status::with_message(
             ReplicaState::Pending,
             "the container is stopped while its volume is being copied",
         );
     }
-    if memory.is_exhausted() && memory.problem.is_none() && !serves {
-        return exhausted(memory);
+    if memory.is_exhausted() && memory.problem.is_none() && !serves_traffic {
+        return exhausted_status(memory);
     }
     match current {
-        Some(current) if current.is_up() => up(world, memory, current, transitional),
-        Some(_) | None if wanted.service.exclusive && world.facts.permits.unguarded.is_some() => {
-            unguarded(world.facts.permits)
+        Some(current) if current.is_up() => running_status(world, memory, current, transitional),
+        Some(_) | None if wanted.service.exclusive && world.facts.permits.guard_error.is_some() => {
+            guard_unavailable_status(world.facts.permits)
         }
-        Some(current) if memory.problem.is_none() && current.state == ProcessState::Exited => exited(memory),
-        Some(_) | None => waiting(wanted, memory, transitional),
+        Some(current) if memory.problem.is_none() && current.state == ProcessState::Exited => exited_status(memory),
+        Some(_) | None => waiting_status(wanted, memory, transitional),
     }
 }
 
-fn up(world: &World<'_>, memory: &Memory, current: &Container, transitional: ReplicaState) -> Status {
+fn running_status(
+    world: &World<'_>,
+    memory: &ReplicaMemory,
+    current: &Container,
+    transitional: ReplicaState,
+) -> Status {
     if current.state == ProcessState::Paused {
         return Status::with_message(ReplicaState::Degraded, "the container is paused");
     }
@@ -214,8 +232,8 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, transitional: Rep
     }
     if memory.withdrawing.contains_key(&current.id) {
         let is_shutdown = world.facts.shutdown_since_ms.is_some();
-        let why = if is_shutdown { "the node is shutting down" } else { "the container is being restarted" };
-        return Status::with_message(ReplicaState::Degraded, why);
+        let reason = if is_shutdown { "the node is shutting down" } else { "the container is being restarted" };
+        return Status::with_message(ReplicaState::Degraded, reason);
     }
     if current.health == Some(Health::Unready) {
         return Status::with_message(
@@ -239,7 +257,7 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, transitional: Rep
         return Status::plain(transitional);
     }
     let since = memory.running_since.as_ref().map_or(world.facts.now.wall_ms, |(_, since)| *since);
-    if memory.is_flapping(world.facts.now) && world.facts.now.wall_ms.saturating_sub(since) < SUSTAINED_MS {
+    if memory.is_flapping(world.facts.now) && world.facts.now.wall_ms.saturating_sub(since) < STABLE_UPTIME_MS {
         return Status::with_message(
             ReplicaState::Degraded,
             "the container failed several times within a minute, and receives no traffic until it has run for 10 s",
@@ -256,36 +274,36 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, transitional: Rep
 }
 
 /// Returns the status of an exclusive replica on a node that has no guard and therefore never starts it.
-fn unguarded(permits: &ExclusivePermits) -> Status {
-    let reason = permits.unguarded.as_deref().unwrap_or_default();
+fn guard_unavailable_status(permits: &ExclusivePermits) -> Status {
+    let reason = permits.guard_error.as_deref().unwrap_or_default();
     Status::with_message(
         ReplicaState::Pending,
         format!("the guard for exclusive containers is unavailable on the node: {reason}"),
     )
 }
 
-fn failure_details(memory: &Memory) -> BTreeMap<String, String> {
+fn failure_details(memory: &ReplicaMemory) -> BTreeMap<String, String> {
     memory.failed_run.as_ref().map(FailedRun::details).unwrap_or_default()
 }
 
-fn permanently_failed(memory: &Memory) -> Status {
+fn permanent_failure_status(memory: &ReplicaMemory) -> Status {
     let mut details = failure_details(memory);
     details.insert(jaco_types::FINAL_DETAIL.to_owned(), "true".to_owned());
     let was_signaled = memory.failed_run.as_ref().is_some_and(|failed_run| failed_run.was_signaled);
-    let how = if was_signaled { "the container was stopped by a signal" } else { "the container failed" };
-    let how = memory.problem.as_ref().map_or(how, |problem| &problem.message);
+    let cause = if was_signaled { "the container was stopped by a signal" } else { "the container failed" };
+    let cause = memory.problem.as_ref().map_or(cause, |problem| &problem.message);
     Status {
         code: Some(ErrorCode::RestartExhausted),
         details,
         ..Status::with_message(
             ReplicaState::Failed,
-            format!("{how}, and the restart policy allows no more attempts until the next apply"),
+            format!("{cause}, and the restart policy allows no more attempts until the next apply"),
         )
     }
 }
 
-fn exhausted(memory: &Memory) -> Status {
-    let how = match &memory.failed_run {
+fn exhausted_status(memory: &ReplicaMemory) -> Status {
+    let cause = match &memory.failed_run {
         Some(failed_run) if failed_run.oom_killed => "the last run ran out of memory",
         Some(failed_run) if failed_run.exit_code == Some(0) => {
             "it exited with code 0; if it should run only once, set `restart: \"no\"`"
@@ -307,12 +325,12 @@ fn exhausted(memory: &Memory) -> Status {
     Status {
         state: ReplicaState::Failed,
         code: Some(ErrorCode::RestartExhausted),
-        message: Some(format!("the container failed {} times in a row ({how}); {next}", memory.failures)),
+        message: Some(format!("the container failed {} times in a row ({cause}); {next}", memory.failures)),
         details,
     }
 }
 
-fn exited(memory: &Memory) -> Status {
+fn exited_status(memory: &ReplicaMemory) -> Status {
     if memory.signaled_at.is_some() {
         let text = "the container was stopped by a signal; it is restarted if Docker is shutting down, and marked \
                     as failed otherwise";
@@ -343,8 +361,8 @@ fn exited(memory: &Memory) -> Status {
     }
 }
 
-fn waiting(wanted: &Wanted<'_>, memory: &Memory, transitional: ReplicaState) -> Status {
-    if let Some(status) = waiting_for(&wanted.desired.waiting_on) {
+fn waiting_status(wanted: &WantedReplica<'_>, memory: &ReplicaMemory, transitional: ReplicaState) -> Status {
+    if let Some(status) = dependency_status(&wanted.desired.waiting_on) {
         return status;
     }
     if let Some(problem) = &memory.problem {
@@ -363,7 +381,7 @@ fn waiting(wanted: &Wanted<'_>, memory: &Memory, transitional: ReplicaState) -> 
     }
 }
 
-fn waiting_for(dependencies: &[ServiceName]) -> Option<Status> {
+fn dependency_status(dependencies: &[ServiceName]) -> Option<Status> {
     let names = dependencies.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     (!names.is_empty()).then(|| Status {
         state: ReplicaState::Pending,

@@ -11,7 +11,7 @@ use jaco_types::{
 
 /// A replica that should run on this node, with its spec.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct WantedReplica<'a> {
     /// The desired record.
     pub desired: &'a ReplicaDesired,
     /// The Raft log index of that record.
@@ -24,7 +24,7 @@ pub struct Wanted<'a> {
     pub limited_binds: bool,
 }
 
-impl Wanted<'_> {
+impl WantedReplica<'_> {
     /// Whether something depends on the replica's result: it is a job run, or another service waits for it to complete.
     pub fn is_task(&self) -> bool {
         self.desired.is_run() || self.deployment.awaits_completion_of(&self.desired.service)
@@ -33,7 +33,7 @@ impl Wanted<'_> {
     /// Whether the replica's container mounts the volume with this Docker name.
     fn mounts_volume(&self, volume: &str) -> bool {
         let name = |key| {
-            jaco_types::Placeholder::fill(&self.deployment.engine_volume(key), |placeholder| {
+            jaco_types::Placeholder::expand(&self.deployment.engine_volume(key), |placeholder| {
                 placeholder.value(self.desired, 0)
             })
         };
@@ -43,13 +43,13 @@ impl Wanted<'_> {
 
 /// The records of a view that concern this node.
 #[derive(Debug)]
-pub struct Records<'a> {
+pub struct NodeRecords<'a> {
     /// The view.
     pub view: &'a View,
     /// This node.
     pub node: NodeId,
     /// The replicas that should run on this node.
-    pub wanted: BTreeMap<ReplicaId, Wanted<'a>>,
+    pub wanted: BTreeMap<ReplicaId, WantedReplica<'a>>,
     /// Replicas to leave untouched: those whose spec is missing from the cluster state, one-off containers, and the
     /// global replicas that a recovering node expects.
     pub blocked: BTreeSet<ReplicaId>,
@@ -59,11 +59,11 @@ pub struct Records<'a> {
     pub committed: BTreeMap<ReplicaId, &'a ReplicaObserved>,
 }
 
-impl<'a> Records<'a> {
+impl<'a> NodeRecords<'a> {
     /// Reads the records of a node.
     pub fn read(view: &'a View, node: NodeId) -> Self {
         let observed = view.on_node::<ReplicaObserved>(node);
-        let mut records = Records {
+        let mut records = NodeRecords {
             view,
             node,
             wanted: BTreeMap::new(),
@@ -86,13 +86,13 @@ impl<'a> Records<'a> {
     }
 
     /// Returns the replicas whose containers mount the named volume, anonymous volume or file with this name.
-    pub fn mounting(&self, volume: &str) -> Vec<Wanted<'a>> {
+    pub fn mounting(&self, volume: &str) -> Vec<WantedReplica<'a>> {
         let copy = self.view.copy_on(volume, self.node).filter(|copy| !copy.writers.is_empty());
-        let mounts_it = |wanted: &Wanted<'_>| {
+        let mounts_data = |wanted: &WantedReplica<'_>| {
             wanted.mounts_volume(volume)
                 || copy.is_some_and(|copy| copy.is_mounted_by(wanted.deployment, wanted.desired))
         };
-        self.wanted.values().copied().filter(mounts_it).collect()
+        self.wanted.values().copied().filter(mounts_data).collect()
     }
 
     /// Whether the replica should run on this node.
@@ -101,15 +101,15 @@ impl<'a> Records<'a> {
     }
 
     /// Returns the dependencies of a replica that have no running replica on any node.
-    pub fn missing_dependencies(&self, wanted: &Wanted<'_>) -> BTreeSet<ServiceName> {
+    pub fn missing_dependencies(&self, wanted: &WantedReplica<'_>) -> BTreeSet<ServiceName> {
         let mut missing: BTreeSet<ServiceName> = wanted.service.depends_on.keys().cloned().collect();
         if !missing.is_empty() {
-            let runs =
+            let is_running =
                 |observed: &&ReplicaObserved| matches!(observed.state, ReplicaState::Running | ReplicaState::Completed);
             let is_in_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
             // A replica ID starts with the name of its deployment.
             let candidates = self.view.list_prefix::<ReplicaObserved>(wanted.desired.deployment.as_str());
-            for running in candidates.filter(runs).filter(is_in_deployment) {
+            for running in candidates.filter(is_running).filter(is_in_deployment) {
                 missing.remove(&running.service);
             }
         }
@@ -118,10 +118,10 @@ impl<'a> Records<'a> {
 }
 
 /// Returns a desired replica with its spec, or `None` if the spec is missing from the cluster state.
-fn wanted<'a>(view: &'a View, desired: &'a ReplicaDesired) -> Option<Wanted<'a>> {
+fn wanted<'a>(view: &'a View, desired: &'a ReplicaDesired) -> Option<WantedReplica<'a>> {
     let revision = DeploymentRevision::key_of(&desired.deployment, desired.revision);
     let revision = view.get::<DeploymentRevision>(&revision)?;
-    Some(Wanted {
+    Some(WantedReplica {
         desired,
         raft_index: view.version::<ReplicaDesired>(desired.id.as_str()).unwrap_or_default(),
         deployment: &revision.spec,

@@ -1,6 +1,6 @@
 //! Decides whether a container can serve requests. Pure.
 
-use super::UP_AFTER_MS;
+use super::MIN_UPTIME_MS;
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::Now;
 
@@ -13,7 +13,8 @@ pub fn is_serving(container: &Container, now: Now) -> bool {
             // A start time in the future means that the clock was set back. The true uptime is unknown, so treat the
             // container as serving.
             None => container.started_at_ms.is_some_and(|started| {
-                started.saturating_add(UP_AFTER_MS) <= now.wall_ms || started > now.wall_ms.saturating_add(UP_AFTER_MS)
+                started.saturating_add(MIN_UPTIME_MS) <= now.wall_ms
+                    || started > now.wall_ms.saturating_add(MIN_UPTIME_MS)
             }),
         }
 }

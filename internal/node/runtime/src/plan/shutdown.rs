@@ -18,14 +18,14 @@ pub(super) fn to_stop<'a>(world: &World<'a>, id: &ReplicaId) -> Option<&'a Conta
 
 /// Returns the monotonic time until which the replica waits for its dependents, or `None` if it may be stopped.
 pub(super) fn waits_until(world: &World<'_>, id: &ReplicaId, since_ms: u64) -> Option<u64> {
-    let own = world.records.wanted.get(id)?.desired;
-    let is_needed = world.records.wanted.iter().any(|(other, wanted)| {
-        wanted.desired.deployment == own.deployment
-            && wanted.service.depends_on.contains_key(&own.service)
+    let desired = world.records.wanted.get(id)?.desired;
+    let has_running_dependents = world.records.wanted.iter().any(|(other, wanted)| {
+        wanted.desired.deployment == desired.deployment
+            && wanted.service.depends_on.contains_key(&desired.service)
             && to_stop(world, other).is_some()
     });
     let until = since_ms + DEPENDENTS_TIMEOUT_MS;
-    (is_needed && until > world.facts.now.mono_ms).then_some(until)
+    (has_running_dependents && until > world.facts.now.mono_ms).then_some(until)
 }
 
 /// Whether nothing is left to stop.

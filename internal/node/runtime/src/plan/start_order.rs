@@ -5,7 +5,7 @@
 
 use jaco_types::{DependencyCondition, NodeStatus, ReplicaDesired, ReplicaObserved, ServiceName};
 
-use super::{FinalState, Memory, Wanted, World, is_serving, split};
+use super::{FinalState, ReplicaMemory, WantedReplica, World, is_serving, split};
 use crate::engine::{Container, Health};
 
 /// The timeout for waiting on any dependency.
@@ -19,14 +19,18 @@ const STALE_REPORTS_MS: u64 = 6_000;
 pub(super) const CHECK_INTERVAL_MS: u64 = 500;
 
 /// Returns the dependencies that an interrupted replica is still waiting for.
-pub(super) fn unmet_dependencies(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {
+pub(super) fn unmet_dependencies(
+    world: &World<'_>,
+    wanted: &WantedReplica<'_>,
+    memory: &ReplicaMemory,
+) -> Vec<ServiceName> {
     let now = world.facts.now.mono_ms;
     let Some(interruption) = memory.interruption.filter(|found| now < found.found_at + DEPENDENCY_TIMEOUT_MS) else {
         return Vec::new();
     };
     let view = world.records.view;
-    let meets = |replica: &ReplicaDesired, condition: DependencyCondition| match interruption.caught_up_at {
-        _ if replica.node == world.records.node => is_ready_here(world, replica, condition),
+    let meets_condition = |replica: &ReplicaDesired, condition: DependencyCondition| match interruption.caught_up_at {
+        _ if replica.node == world.records.node => is_ready_locally(world, replica, condition),
         None => now >= interruption.found_at + LEADER_TIMEOUT_MS,
         Some(caught_up_at) => {
             now >= caught_up_at + STALE_REPORTS_MS
@@ -48,12 +52,12 @@ pub(super) fn unmet_dependencies(world: &World<'_>, wanted: &Wanted<'_>, memory:
             .replicas_of(&wanted.desired.deployment)
             .filter(|replica| replica.service == **name && !replica.is_run())
             .peekable();
-        replicas.peek().is_some() && !replicas.any(|replica| meets(replica, dependency.condition))
+        replicas.peek().is_some() && !replicas.any(|replica| meets_condition(replica, dependency.condition))
     });
     unmet.map(|(name, _)| name.clone()).collect()
 }
 
-fn is_ready_here(world: &World<'_>, replica: &ReplicaDesired, condition: DependencyCondition) -> bool {
+fn is_ready_locally(world: &World<'_>, replica: &ReplicaDesired, condition: DependencyCondition) -> bool {
     let is_ready = |container: &Container| {
         is_serving(container, world.facts.now)
             || (condition.is_met_before_health() && container.is_up() && container.health == Some(Health::Starting))

@@ -24,7 +24,7 @@ struct Sim {
     now: Now,
     wanted: Option<(ReplicaDesired, ServiceSpec)>,
     containers: BTreeMap<String, Container>,
-    memory: BTreeMap<ReplicaId, Memory>,
+    memory: BTreeMap<ReplicaId, ReplicaMemory>,
     committed: Option<ReplicaObserved>,
     caught_up: bool,
     watched: bool,
@@ -82,7 +82,7 @@ impl Sim {
         self.now.mono_ms += ms;
     }
 
-    fn memory(&mut self) -> &mut Memory {
+    fn memory(&mut self) -> &mut ReplicaMemory {
         self.memory.entry(id()).or_default()
     }
 
@@ -138,20 +138,20 @@ impl Sim {
         let facts = Facts {
             now: self.now,
             caught_up: self.caught_up,
-            watched: std::mem::replace(&mut self.watched, true),
-            reporting: false,
+            was_watched: std::mem::replace(&mut self.watched, true),
+            is_reporting: false,
             permits: &ExclusivePermits::new(&view, NODE, self.lease, self.now, boot, self.guarded),
             containers: &self.containers,
             signals: &Signals::default(),
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
             locked_volumes: &self.locked_volumes,
-            settled: &BTreeSet::new(),
+            frozen: &BTreeSet::new(),
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms: None,
             default_monitor: std::time::Duration::from_secs(10),
         };
-        work(&World::new(&Records::read(&view, NODE), facts, &mut self.memory))
+        work(&World::new(&NodeRecords::read(&view, NODE), facts, &mut self.memory))
     }
 
     /// Plans, commits the observation and executes the step. Returns the monotonic time of the next pass, or `None` if
@@ -252,9 +252,9 @@ impl Sim {
             networks: BTreeMap::from([(NETWORK.to_owned(), None)]),
             network_namespace: String::new(),
             resolv_conf: None,
-            shares: Vec::new(),
+            namespace_peers: Vec::new(),
             sources: Default::default(),
-            anonymous: self.volumes.clone(),
+            anonymous_volumes: self.volumes.clone(),
             has_volumes_from: false,
             has_log: true,
             unmounted_volumes: Default::default(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, VerificationState};
 
 use super::completion::milliseconds;
-use super::{FinalState, Memory, Run, SUSTAINED_MS, Wanted, World, is_serving};
+use super::{ContainerRun, FinalState, ReplicaMemory, STABLE_UPTIME_MS, WantedReplica, World, is_serving};
 use crate::engine::Container;
 
 /// The minimum time that a container has after its start to pass its health check.
@@ -40,20 +40,20 @@ impl VerificationProgress {
 /// Returns the verification progress, or `None` if the replica needs no verification or has passed it.
 pub(super) fn evaluate(
     world: &World<'_>,
-    wanted: &Wanted<'_>,
-    memory: &Memory,
+    wanted: &WantedReplica<'_>,
+    memory: &ReplicaMemory,
     current: Option<&Container>,
 ) -> Option<VerificationProgress> {
-    let trial = wanted.desired.trial?;
+    let verification = wanted.desired.trial?;
     if memory.final_state == Some(FinalState::Completed) {
         return None;
     }
     let now = world.facts.now;
-    let is_own_problem = memory
+    let is_replica_fault = memory
         .problem
         .as_ref()
         .is_some_and(|problem| problem.state == ReplicaState::Failed || problem.code == ErrorCode::ImagePullFailed);
-    let has_failed = memory.failures > 0 || (is_own_problem && memory.keeps_failing());
+    let has_failed = memory.failures > 0 || (is_replica_fault && memory.keeps_failing());
     let state = if has_failed { VerificationState::Failed } else { VerificationState::Open };
     let Some(current) = current.filter(|current| current.is_up()) else {
         return Some(VerificationProgress::new(state, None));
@@ -63,22 +63,26 @@ pub(super) fn evaluate(
         return Some(VerificationProgress::new(state, None));
     }
     if is_serving(current, now) {
-        let default = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
-        let monitor_ms = milliseconds(trial.monitor.unwrap_or(default)).max(if has_failed { SUSTAINED_MS } else { 0 });
-        let served_ms = if memory.running_since.is_some() { memory.serving_for.elapsed_ms(now) } else { 0 };
-        let left_ms = monitor_ms.saturating_sub(served_ms);
-        if left_ms > 0 {
-            return Some(VerificationProgress::new(state, Some(left_ms)));
+        let default_period = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
+        let monitor_ms = milliseconds(verification.monitor.unwrap_or(default_period)).max(if has_failed {
+            STABLE_UPTIME_MS
+        } else {
+            0
+        });
+        let served_ms = if memory.running_since.is_some() { memory.serving_time.elapsed_ms(now) } else { 0 };
+        let remaining_ms = monitor_ms.saturating_sub(served_ms);
+        if remaining_ms > 0 {
+            return Some(VerificationProgress::new(state, Some(remaining_ms)));
         }
         let closed_ms = memory.closed_port(current).map_or(0, |closed| now.mono_ms.saturating_sub(closed.since_ms));
         let state = if closed_ms >= PORT_TIMEOUT_MS { VerificationState::Failed } else { state };
-        let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
+        let has_passed = memory.verified_run.as_ref() == Some(&ContainerRun::of(current));
         return (!has_passed)
             .then_some(VerificationProgress { needs_final_check: true, ..VerificationProgress::new(state, None) });
     }
-    let up_for = memory.up_for.as_ref().filter(|(run, _)| *run == Run::of(current));
-    let up_ms = up_for.map_or(0, |(_, stopwatch)| stopwatch.elapsed_ms(now));
-    Some(match verification_timeout(wanted.service).map(|timeout| milliseconds(timeout).saturating_sub(up_ms)) {
+    let uptime = memory.uptime.as_ref().filter(|(run, _)| *run == ContainerRun::of(current));
+    let uptime_ms = uptime.map_or(0, |(_, stopwatch)| stopwatch.elapsed_ms(now));
+    Some(match verification_timeout(wanted.service).map(|timeout| milliseconds(timeout).saturating_sub(uptime_ms)) {
         Some(0) => VerificationProgress::new(VerificationState::Failed, None),
         changes_in_ms => VerificationProgress::new(state, changes_in_ms),
     })
@@ -86,7 +90,7 @@ pub(super) fn evaluate(
 
 /// Returns the addresses at which the service's routes reach a container. Empty if it has a health check, which is more
 /// informative than a connection.
-pub(super) fn routed_ports(wanted: &Wanted<'_>, container: &Container) -> Vec<SocketAddr> {
+pub(super) fn routed_ports(wanted: &WantedReplica<'_>, container: &Container) -> Vec<SocketAddr> {
     let first_network = wanted.deployment.networks_of(wanted.service).into_iter().next();
     let address = first_network.and_then(|network| *container.networks.get(&network.scope.engine_name())?);
     let Some(address) = address else { return Vec::new() };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_types::{ReplicaId, SpecHash, label};
 
 use super::interruption::Interruption;
-use super::{ExitCause, Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
+use super::{ExitCause, Facts, NodeRecords, OLD_SUFFIX, ReplicaMemory, RestartPolicy, WantedReplica, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 
@@ -15,9 +15,9 @@ pub struct World<'a> {
     /// The state of this node that is not in the cluster state.
     pub facts: Facts<'a>,
     /// The cluster's records for this node.
-    pub records: &'a Records<'a>,
+    pub records: &'a NodeRecords<'a>,
     /// The in-memory state of each replica.
-    pub memory: &'a mut BTreeMap<ReplicaId, Memory>,
+    pub memory: &'a mut BTreeMap<ReplicaId, ReplicaMemory>,
     /// The containers, grouped by [`by_replica`].
     pub by_replica: BTreeMap<ReplicaId, Vec<&'a Container>>,
     /// The replicas that have a container on this node, according to the container labels.
@@ -26,7 +26,11 @@ pub struct World<'a> {
 
 impl<'a> World<'a> {
     /// Builds the inputs, and updates the in-memory state from them.
-    pub fn new(records: &'a Records<'a>, facts: Facts<'a>, memory: &'a mut BTreeMap<ReplicaId, Memory>) -> Self {
+    pub fn new(
+        records: &'a NodeRecords<'a>,
+        facts: Facts<'a>,
+        memory: &'a mut BTreeMap<ReplicaId, ReplicaMemory>,
+    ) -> Self {
         let mut world = World {
             facts,
             records,
@@ -44,19 +48,19 @@ impl<'a> World<'a> {
     }
 
     /// Whether the cluster state or a local container refers to the replica.
-    pub fn knows(&self, id: &ReplicaId) -> bool {
-        let Records { wanted, committed, .. } = self.records;
+    pub fn is_tracked(&self, id: &ReplicaId) -> bool {
+        let NodeRecords { wanted, committed, .. } = self.records;
         wanted.contains_key(id) || committed.contains_key(id) || self.present.contains(id)
     }
 
     fn update_memory(&mut self) {
-        let gone: Vec<ReplicaId> = self.memory.keys().filter(|id| !self.knows(id)).cloned().collect();
+        let gone: Vec<ReplicaId> = self.memory.keys().filter(|id| !self.is_tracked(id)).cloned().collect();
         for id in gone {
             self.memory.remove(&id);
         }
         let (Facts { now, permits, .. }, records) = (self.facts, self.records);
         for (id, committed) in &records.committed {
-            self.memory.entry(id.clone()).or_insert_with(|| Memory::from_observed(committed));
+            self.memory.entry(id.clone()).or_insert_with(|| ReplicaMemory::from_observed(committed));
         }
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
@@ -69,8 +73,8 @@ impl<'a> World<'a> {
             if let Some(current) = current {
                 // The guard may have stopped the container before this loop does. An exit without permission to run is
                 // not a failure.
-                if !permits.allow(current, now) {
-                    memory.halted.insert(current.id.clone());
+                if !permits.may_run(current, now) {
+                    memory.expected_stops.insert(current.id.clone());
                 }
                 if self.facts.is_on_locked_volume(current) {
                     memory.record_volume_lock(current);
@@ -78,21 +82,21 @@ impl<'a> World<'a> {
                 memory.update(current, now, ExitCause::of(wanted, current, &self.facts));
                 // A container that no longer needs a restart returns to routing. That is too late once it has received
                 // its stop signal, because Docker kills it when its grace period ends.
-                let is_being_stopped = self.facts.busy.contains(id) && memory.halted.contains(&current.id);
+                let is_being_stopped = self.facts.busy.contains(id) && memory.expected_stops.contains(&current.id);
                 if !needs_stop && !is_being_stopped {
                     memory.withdrawing.remove(&current.id);
                 }
             }
             memory.interruption = Interruption::advance(memory.interruption, current, &self.facts);
-            let fails = memory.failures > 0;
-            memory.record_dependencies(if fails { records.missing_dependencies(wanted) } else { BTreeSet::new() });
+            let is_failing = memory.failures > 0;
+            memory.record_dependencies(if is_failing { records.missing_dependencies(wanted) } else { BTreeSet::new() });
         }
     }
 }
 
 /// Returns the replica that a container belongs to: the one in its label, or that replica's `.old` record if only that
 /// record is desired on this node.
-pub fn owner_of(wanted: &BTreeMap<ReplicaId, Wanted<'_>>, container: &Container) -> Option<ReplicaId> {
+pub fn owner_of(wanted: &BTreeMap<ReplicaId, WantedReplica<'_>>, container: &Container) -> Option<ReplicaId> {
     let id = replica_of(container)?;
     if wanted.contains_key(&id) {
         return Some(id);
@@ -103,7 +107,7 @@ pub fn owner_of(wanted: &BTreeMap<ReplicaId, Wanted<'_>>, container: &Container)
 
 /// Groups containers by their [`owner_of`].
 pub fn by_replica<'a>(
-    wanted: &BTreeMap<ReplicaId, Wanted<'_>>,
+    wanted: &BTreeMap<ReplicaId, WantedReplica<'_>>,
     containers: &'a BTreeMap<String, Container>,
 ) -> BTreeMap<ReplicaId, Vec<&'a Container>> {
     let mut found: BTreeMap<ReplicaId, Vec<&Container>> = BTreeMap::new();
@@ -116,17 +120,17 @@ pub fn by_replica<'a>(
 
 /// A replica's containers, divided into the one to keep and those to replace.
 #[derive(Debug)]
-pub(crate) struct Split<'a> {
+pub(crate) struct ReplicaContainers<'a> {
     /// The container that was created from the desired spec.
     pub(crate) current: Option<&'a Container>,
     /// All other containers of the replica, in order of preference for keeping them.
     pub(crate) outgoing: Vec<&'a Container>,
 }
 
-pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
+pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> ReplicaContainers<'a> {
     let containers = world.by_replica.get(id).into_iter().flatten().copied();
     let Some(wanted) = world.records.wanted.get(id) else {
-        return Split { current: None, outgoing: containers.collect() };
+        return ReplicaContainers { current: None, outgoing: containers.collect() };
     };
     let (mut matching, mut outgoing): (Vec<_>, Vec<_>) =
         containers.partition(|container| matches_spec(world, wanted, container));
@@ -137,19 +141,19 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
     outgoing.extend(matching);
     outgoing
         .sort_by_key(|c| (!is_serving(c, world.facts.now), c.kept_volumes().is_empty(), !c.is_up(), c.created_at_ms));
-    Split { current, outgoing }
+    ReplicaContainers { current, outgoing }
 }
 
-fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
+fn matches_spec(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Container) -> bool {
     let hash: &SpecHash = &wanted.desired.spec_hash;
     // A shared namespace is lost permanently when the container that owns it is removed.
-    let has_its_namespaces = container.shares.iter().all(|peer| world.facts.containers.contains_key(peer));
+    let has_namespace_peers = container.namespace_peers.iter().all(|peer| world.facts.containers.contains_key(peer));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
         && !world.facts.retiring.contains(&container.id)
         && matches_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))
-        && has_its_namespaces
+        && has_namespace_peers
         && (wanted.desired.is_old_copy() || !has_outdated_data(world, container))
 }
 
@@ -160,14 +164,14 @@ fn has_outdated_data(world: &World<'_>, container: &Container) -> bool {
 
 /// Whether the container was created in the epoch of the slot that this node owns. Without a slot, any epoch is
 /// accepted.
-fn matches_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
-    let held = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
-    held.is_none_or(|held| epoch_of(container) == Some(held.to_string().as_str()))
+fn matches_epoch(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Container) -> bool {
+    let owned_epoch = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
+    owned_epoch.is_none_or(|owned_epoch| epoch_of(container) == Some(owned_epoch.to_string().as_str()))
 }
 
 /// Whether the container is connected to all networks of its spec. Older Docker versions create a container in only one
 /// network. If the daemon exits before it has connected the others, the container would start without them.
-fn is_connected(wanted: &Wanted<'_>, container: &Container) -> bool {
+fn is_connected(wanted: &WantedReplica<'_>, container: &Container) -> bool {
     let mut joined = wanted.deployment.networks_of(wanted.service).into_iter();
     joined.all(|network| container.networks.contains_key(&network.scope.engine_name()))
 }
@@ -183,7 +187,7 @@ pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
 /// new namespace, and this container is still in the old one.
 fn has_stale_namespace(world: &World<'_>, container: &Container) -> bool {
     container
-        .shares
+        .namespace_peers
         .iter()
         .filter_map(|peer| world.facts.containers.get(peer))
         .any(|peer| peer.is_up() && peer.started_at_ms > container.started_at_ms)

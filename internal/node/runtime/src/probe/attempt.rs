@@ -19,16 +19,16 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs a check against a container's address. The error explains the failure, and contains nothing that the container
 /// sent.
-pub(crate) type Attempt = Arc<dyn Fn(IpAddr, Check) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub(crate) type CheckRunner = Arc<dyn Fn(IpAddr, Check) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-pub(crate) fn over_network() -> Attempt {
+pub(crate) fn network_check_runner() -> CheckRunner {
     Arc::new(|address, check| Box::pin(async move { attempt(address, &check).await }))
 }
 
 async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
-    let limit = Duration::from_millis(check.timeout_ms);
-    let problem = match timeout(limit, send_request(SocketAddr::new(address, check.port), check)).await {
-        Err(_elapsed) => format!("no response within {limit:?}"),
+    let check_timeout = Duration::from_millis(check.timeout_ms);
+    let problem = match timeout(check_timeout, send_request(SocketAddr::new(address, check.port), check)).await {
+        Err(_elapsed) => format!("no response within {check_timeout:?}"),
         Ok(Err(error)) => error.kind().to_string(),
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some((stream, status)))) => {
@@ -42,8 +42,8 @@ async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
             }
         }
     };
-    let what = check.path.as_ref().map(|path| format!("GET {path} on ")).unwrap_or_default();
-    Err(format!("{what}port {}: {problem}", check.port))
+    let request_prefix = check.path.as_ref().map(|path| format!("GET {path} on ")).unwrap_or_default();
+    Err(format!("{request_prefix}port {}: {problem}", check.port))
 }
 
 /// Connects and sends the request. Returns `None` for a TCP check, and otherwise the connection and the response

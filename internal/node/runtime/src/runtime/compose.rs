@@ -14,14 +14,14 @@ use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
 use crate::files::state_file::{Phase, StateFile};
 
-const VOLUME: &str = "com.docker.compose.volume";
-const SERVICE: &str = "com.docker.compose.service";
+const VOLUME_LABEL: &str = "com.docker.compose.volume";
+const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// Only containers have this label. Symlinks in its path are not resolved.
-const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
+const WORKING_DIR_LABEL: &str = "com.docker.compose.project.working_dir";
 /// Numbering starts at 1.
-const CONTAINER_NUMBER: &str = "com.docker.compose.container-number";
+const CONTAINER_NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// `True` on the containers of `docker compose run`.
-const ONE_OFF: &str = "com.docker.compose.oneoff";
+const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
 /// A volume of a compose project.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,9 +78,9 @@ impl Runtime {
     /// through a symlink.
     pub async fn compose_projects_from(&self, dir: &str) -> Result<BTreeSet<String>, UserError> {
         let mut projects = BTreeSet::new();
-        for working_dir in self.engine().label_values(WORKING_DIR).await? {
+        for working_dir in self.engine().label_values(WORKING_DIR_LABEL).await? {
             if working_dir == dir || resolves_to(&working_dir, dir).await {
-                let containers = self.compose_containers(WORKING_DIR, &working_dir).await?;
+                let containers = self.compose_containers(WORKING_DIR_LABEL, &working_dir).await?;
                 projects.extend(containers.iter().map(|container| container.label(COMPOSE_PROJECT).to_owned()));
             }
         }
@@ -89,7 +89,7 @@ impl Runtime {
 
     /// Returns the volumes that Compose created for this volume key, each with its project.
     pub async fn compose_volumes_with_key(&self, key: &str) -> Result<BTreeMap<String, String>, UserError> {
-        let mut volumes = self.engine().volumes(VOLUME, key).await?;
+        let mut volumes = self.engine().volumes(VOLUME_LABEL, key).await?;
         volumes.retain(|volume| !volume.labels.contains_key(label::CLUSTER_ID));
         let with_project = |mut volume: Volume| Some((volume.name, volume.labels.remove(COMPOSE_PROJECT)?));
         Ok(volumes.into_iter().filter_map(with_project).collect())
@@ -109,8 +109,10 @@ impl Runtime {
         }
         let mut digests = BTreeMap::new();
         for tag in tags.iter().filter(|_| has_volumes || !containers.is_empty()) {
-            let user = containers.iter().find(|found| found.image == *tag && found.label(ONE_OFF) != "True");
-            let Some(image) = self.engine().image(user.map_or(tag, |user| &user.image_id)).await? else { continue };
+            let container = containers.iter().find(|found| found.image == *tag && found.label(ONE_OFF_LABEL) != "True");
+            let Some(image) = self.engine().image(container.map_or(tag, |container| &container.image_id)).await? else {
+                continue;
+            };
             let is_same_repository =
                 |name: &&String| RegistryCredential::repository_of(name) == RegistryCredential::repository_of(tag);
             let digest = image.digests.iter().filter(is_same_repository).find_map(|name| name.split_once('@'));
@@ -125,7 +127,7 @@ impl Runtime {
         let mut uses = BTreeMap::new();
         for volume in self.engine().volumes(COMPOSE_PROJECT, project).await? {
             let is_managed = volume.labels.contains_key(label::CLUSTER_ID);
-            if let Some(key) = volume.labels.get(VOLUME)
+            if let Some(key) = volume.labels.get(VOLUME_LABEL)
                 && !is_managed
             {
                 uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
@@ -133,14 +135,14 @@ impl Runtime {
         }
         // A volume belongs to the container that declares it, not to those that mount it through `volumes_from`.
         containers.sort_by_key(|container| container.has_volumes_from);
-        for container in containers.iter().filter(|container| container.label(ONE_OFF) != "True") {
+        for container in containers.iter().filter(|container| container.label(ONE_OFF_LABEL) != "True") {
             let Some(number) =
-                container.label(CONTAINER_NUMBER).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
+                container.label(CONTAINER_NUMBER_LABEL).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
             else {
                 continue;
             };
-            for (path, name) in &container.anonymous {
-                let service = container.label(SERVICE).to_owned();
+            for (path, name) in &container.anonymous_volumes {
+                let service = container.label(SERVICE_LABEL).to_owned();
                 let path = path.clone();
                 uses.entry(name.clone()).or_insert(ComposeUse::Anonymous { service, number, path });
             }
@@ -177,18 +179,18 @@ impl Runtime {
     ) -> Result<(), UserError> {
         let files = &self.shared.runner.files;
         let location = Location::Volume(name.to_owned());
-        let _command = self.lock_volume(name)?;
+        let _command_lock = self.lock_volume(name)?;
         if self.compose_volumes(project).await?.iter().all(|volume| volume.name != source) {
             return Err(
                 VolumeError::NotInComposeProject { project: project.to_owned(), volume: source.to_owned() }.into()
             );
         }
         let started_at_ms = self.last_start(source).await?;
-        let writing = files.writing.lock(name).await;
-        let earlier = files.find(name).await?.map(|found| found.state_file);
-        let has_own_data =
-            earlier.is_some_and(|state_file| state_file.phase.has_content() && !state_file.is_from_compose);
-        if has_own_data {
+        let write_lock = files.write_locks.lock(name).await;
+        let existing = files.find(name).await?.map(|found| found.state_file);
+        let has_new_data =
+            existing.is_some_and(|state_file| state_file.phase.has_content() && !state_file.is_from_compose);
+        if has_new_data {
             let view = self.shared.store.view();
             let name = view.copy_on(name, self.shared.node).map_or_else(|| name.to_owned(), VolumeCopy::name);
             return Err(VolumeError::AlreadyWritten { volume: name }.into());
@@ -198,14 +200,14 @@ impl Runtime {
             [(label::CLUSTER_ID.to_owned(), self.cluster_id()), (label::DEPLOYMENT.to_owned(), deployment.to_string())];
         let labels = if owner.is_none() { labels.into() } else { BTreeMap::new() };
         self.engine().create_volume(NewVolume { name: name.to_owned(), labels, options: None }).await?;
-        drop(writing);
+        drop(write_lock);
         let mut reader = files.start_helper(vec![Location::Volume(source.to_owned())]).await?;
         let usage = reader.measure(0).await?;
         files.copy_into(&location, &mut reader, usage).await?;
         if self.last_start(source).await? > started_at_ms {
             return Err(VolumeError::UsedDuringCopy { volume: source.to_owned() }.into());
         }
-        let _writing = files.writing.lock(name).await;
+        let _lock = files.write_locks.lock(name).await;
         StateFile { is_from_compose: true, ..StateFile::default() }.write(&files.options.layout, &location).await?;
         let Some(owner) = owner else { return files.report_locked(name).await };
         let record = VolumeCopy::unnamed(name.to_owned(), self.shared.node, deployment.clone(), owner).attached();

@@ -49,7 +49,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 if updates.send(EngineUpdate::Up(version, history.unwrap_or_default())).await.is_err() {
                     return;
                 }
-                let followed_since = Instant::now();
+                let connected_at = Instant::now();
                 let (reason, ping) = loop {
                     match timeout(PING_INTERVAL, events.next()).await {
                         Ok(Some(Ok(event))) => {
@@ -67,7 +67,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                         }
                     }
                 };
-                if followed_since.elapsed() >= STABLE_PERIOD {
+                if connected_at.elapsed() >= STABLE_PERIOD {
                     failures = 0;
                 }
                 // A single broken event stream is not an outage if Docker still responds: the next attempt reconnects,
@@ -87,9 +87,9 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
             return;
         }
         failures = failures.saturating_add(1);
-        let wait = BACKOFF.delay(failures, rand::random::<f64>());
+        let delay = BACKOFF.delay(failures, rand::random::<f64>());
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(delay) => {}
             () = updates.closed() => return,
         }
     }

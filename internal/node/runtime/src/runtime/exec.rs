@@ -56,14 +56,14 @@ impl Runtime {
         if let Some(size) = terminal {
             match handle.resize(size).await {
                 Ok(()) => {}
-                Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
+                Err(timeout_error @ EngineError::Timeout { .. }) => return Err(timeout_error),
                 // Not an error: the command may already have exited, and it also works with a different size.
                 Err(error) => tracing::debug!(%error, "cannot set the initial size of the exec terminal"),
             }
         }
         let process = match handle.engine.exec_process(&handle.id).await {
             Ok(process) => process,
-            Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
+            Err(timeout_error @ EngineError::Timeout { .. }) => return Err(timeout_error),
             // The container may have been removed in the meantime. The command's output and exit code then show that.
             Err(error) => {
                 tracing::debug!(%error, "cannot determine the PID of the exec process");

@@ -51,7 +51,7 @@ impl FrozenContainers {
     }
 
     /// Whether a backup had frozen the container when the inspection with this sequence number ran.
-    pub(super) fn has(&self, container: &str, sequence: u64) -> bool {
+    pub(super) fn was_frozen(&self, container: &str, sequence: u64) -> bool {
         self.lock().get(container).is_some_and(|thawed| sequence < *thawed)
     }
 
@@ -157,8 +157,8 @@ impl Settled {
                 running.push(container.clone());
             }
         }
-        shared.list_frozen(&running).map_err(FileError::Io)?;
-        let frozen = Frozen::begin(shared, running);
+        shared.write_frozen_list(&running).map_err(FileError::Io)?;
+        let frozen = FrozenMarker::begin(shared, running);
         freezer.freeze(&self.containers, limit).await;
         let outcome = timeout(limit + FREEZER_TIMEOUT, work_while_frozen(&mut freezer, work)).await.ok().flatten();
         drop(freezer);
@@ -169,19 +169,19 @@ impl Settled {
             // If this fails, the next file maintenance pass retries it.
             drop(shared.thaw_listed().await);
         }
-        outcome.unwrap_or(Err(Failure::FreezerLost)).map_err(|failure| failure.into_error(limit))
+        outcome.unwrap_or(Err(FreezeFailure::FreezerLost)).map_err(|failure| failure.into_error(limit))
     }
 }
 
 impl Shared {
     /// Returns the path of the list of frozen containers, or `None` if the runtime has no directory.
-    fn frozen_list(&self) -> Option<PathBuf> {
+    fn frozen_list_path(&self) -> Option<PathBuf> {
         Some(self.runner.files.options.layout.files.join("frozen")).filter(|path| path.is_absolute())
     }
 
     /// Writes the list. No fsync is needed, because no pause survives a power failure.
-    fn list_frozen(&self, containers: &[String]) -> std::io::Result<()> {
-        let Some(path) = self.frozen_list() else { return Ok(()) };
+    fn write_frozen_list(&self, containers: &[String]) -> std::io::Result<()> {
+        let Some(path) = self.frozen_list_path() else { return Ok(()) };
         create_private_dir(&self.runner.files.options.layout.files)?;
         std::fs::write(path, containers.join("\n"))
     }
@@ -195,7 +195,7 @@ impl Shared {
 
     /// Unpauses the listed containers. The caller must hold the freeze lock.
     async fn thaw_listed(&self) -> Result<(), UserError> {
-        let Some(path) = self.frozen_list().filter(|path| path.exists()) else { return Ok(()) };
+        let Some(path) = self.frozen_list_path().filter(|path| path.exists()) else { return Ok(()) };
         let engine = &self.runner.engine;
         for container in std::fs::read_to_string(&path).map_err(FileError::Io)?.lines() {
             if engine.inspect(container).await?.is_some_and(|found| found.state == ProcessState::Paused) {
@@ -208,14 +208,14 @@ impl Shared {
 }
 
 /// Marks containers as frozen until it is dropped.
-struct Frozen<'a> {
+struct FrozenMarker<'a> {
     shared: &'a Shared,
     containers: Vec<String>,
 }
 
-impl<'a> Frozen<'a> {
+impl<'a> FrozenMarker<'a> {
     fn begin(shared: &'a Shared, containers: Vec<String>) -> Self {
-        let frozen = Frozen { shared, containers };
+        let frozen = FrozenMarker { shared, containers };
         frozen.record_thaw_at(u64::MAX);
         frozen
     }
@@ -225,7 +225,7 @@ impl<'a> Frozen<'a> {
     }
 }
 
-impl Drop for Frozen<'_> {
+impl Drop for FrozenMarker<'_> {
     fn drop(&mut self) {
         self.record_thaw_at(self.shared.runner.sequence.load(Ordering::Relaxed));
     }
@@ -245,20 +245,20 @@ async fn ensure_unpaused(engine: &dyn Engine, container: &str) {
     }
 }
 
-enum Failure {
+enum FreezeFailure {
     TimedOut,
     FreezerLost,
     NotFrozen(String),
     Work(UserError),
 }
 
-impl Failure {
+impl FreezeFailure {
     fn into_error(self, limit: Duration) -> UserError {
         match self {
-            Failure::TimedOut => FreezeError::TimedOut { limit }.into(),
-            Failure::NotFrozen(reason) => FreezeError::NotFrozen(reason).into(),
-            Failure::FreezerLost => FreezeError::FreezerLost.into(),
-            Failure::Work(error) => error,
+            FreezeFailure::TimedOut => FreezeError::TimedOut { limit }.into(),
+            FreezeFailure::NotFrozen(reason) => FreezeError::NotFrozen(reason).into(),
+            FreezeFailure::FreezerLost => FreezeError::FreezerLost.into(),
+            FreezeFailure::Work(error) => error,
         }
     }
 }
@@ -268,7 +268,7 @@ impl Failure {
 async fn work_while_frozen(
     freezer: &mut Freezer,
     work: impl Future<Output = Result<(), UserError>>,
-) -> Option<Result<(), Failure>> {
+) -> Option<Result<(), FreezeFailure>> {
     let mut status = freezer.next().await?;
     let mut work_result = None;
     if status == FreezerStatus::Frozen {
@@ -282,9 +282,9 @@ async fn work_while_frozen(
         };
     }
     match (status, work_result) {
-        (FreezerStatus::Thawed, Some(result)) => Some(result.map_err(Failure::Work)),
-        (FreezerStatus::TimedOut, _) => Some(Err(Failure::TimedOut)),
-        (FreezerStatus::Failed(reason), _) => Some(Err(Failure::NotFrozen(reason))),
+        (FreezerStatus::Thawed, Some(result)) => Some(result.map_err(FreezeFailure::Work)),
+        (FreezerStatus::TimedOut, _) => Some(Err(FreezeFailure::TimedOut)),
+        (FreezerStatus::Failed(reason), _) => Some(Err(FreezeFailure::NotFrozen(reason))),
         (FreezerStatus::Thawed | FreezerStatus::Frozen, _) => None,
     }
 }

@@ -27,8 +27,8 @@ impl Drop for HangUp {
         let Some(process) = self.process.take() else { return };
         // The PID may have been reused, or belong to another PID namespace. Only signal a process in the container's
         // cgroup.
-        let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.as_raw_pid())).unwrap_or_default();
-        if !self.container.is_empty() && groups.contains(&self.container) {
+        let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.as_raw_pid())).unwrap_or_default();
+        if !self.container.is_empty() && cgroups.contains(&self.container) {
             // Docker makes each exec a process group leader. The command may already have exited, so an error is only
             // logged.
             if let Err(error) = kill_process_group(process, Signal::HUP) {

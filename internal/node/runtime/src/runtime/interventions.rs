@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::engine::Container;
 use crate::labels::replica_of;
-use crate::plan::{Records, owner_of};
+use crate::plan::{NodeRecords, owner_of};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Interventions {
@@ -56,7 +56,7 @@ pub(super) enum LockState {
 
 /// This node's containers, and the replicas that have a step in progress.
 pub(super) struct VolumeUsers<'a> {
-    pub(super) records: &'a Records<'a>,
+    pub(super) records: &'a NodeRecords<'a>,
     pub(super) containers: &'a BTreeMap<String, Container>,
     pub(super) busy: &'a BTreeSet<ReplicaId>,
 }
@@ -72,7 +72,7 @@ impl Interventions {
     /// Returns the replicas for which no step may start, because their volumes are about to be frozen.
     pub(super) fn settled_replicas(
         &self,
-        records: &Records<'_>,
+        records: &NodeRecords<'_>,
         containers: &BTreeMap<String, Container>,
     ) -> BTreeSet<ReplicaId> {
         let active_locks = self
@@ -127,7 +127,7 @@ fn is_read_only_preview(container: &Container, volumes: &BTreeSet<String>, view:
 /// Returns the replicas that have, or are about to have, a container on the volumes.
 fn replicas_on(
     volumes: &BTreeSet<String>,
-    records: &Records<'_>,
+    records: &NodeRecords<'_>,
     containers: &BTreeMap<String, Container>,
 ) -> BTreeSet<ReplicaId> {
     let wanted = volumes.iter().flat_map(|volume| records.mounting(volume)).map(|wanted| wanted.desired.id.clone());
@@ -148,24 +148,24 @@ fn settle(volumes: &BTreeSet<String>, users: &VolumeUsers<'_>) -> LockState {
 #[must_use]
 pub struct Intervention {
     all: watch::Sender<Interventions>,
-    own: Interventions,
+    entries: Interventions,
 }
 
 impl Intervention {
-    pub(super) fn begin(all: &watch::Sender<Interventions>, own: Interventions) -> Self {
+    pub(super) fn begin(all: &watch::Sender<Interventions>, entries: Interventions) -> Self {
         all.send_modify(|all| {
-            all.write_locks.extend(own.write_locks.clone());
-            all.one_offs.extend(own.one_offs.clone());
+            all.write_locks.extend(entries.write_locks.clone());
+            all.one_offs.extend(entries.one_offs.clone());
         });
-        Intervention { all: all.clone(), own }
+        Intervention { all: all.clone(), entries }
     }
 }
 
 impl Drop for Intervention {
     fn drop(&mut self) {
         self.all.send_modify(|all| {
-            all.write_locks.retain(|volumes, _| !self.own.write_locks.contains_key(volumes));
-            all.one_offs.retain(|id| !self.own.one_offs.contains(id));
+            all.write_locks.retain(|volumes, _| !self.entries.write_locks.contains_key(volumes));
+            all.one_offs.retain(|id| !self.entries.one_offs.contains(id));
         });
     }
 }

@@ -14,7 +14,7 @@ use crate::container::peer_services;
 use crate::engine::{ApiVersion, Container};
 use crate::files::data_mounts::DataMounts;
 use crate::labels::replica_of;
-use crate::plan::{OLD_SUFFIX, Step, Wanted, World, split};
+use crate::plan::{OLD_SUFFIX, Step, WantedReplica, World, split};
 
 /// Returns the step with a snapshot of all its inputs.
 pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id: ReplicaId, step: Step) -> Job {
@@ -61,7 +61,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
             .facts
             .containers
             .get(container)
-            .and_then(|own| DataMounts::of(world.records.view, world.records.node, own))
+            .and_then(|candidate| DataMounts::of(world.records.view, world.records.node, candidate))
     } else if let Step::Retire { container, .. } = &step {
         mounts_at_removal(world, container)
     } else {
@@ -82,7 +82,7 @@ fn addresses(world: &World<'_>, container: &str) -> Vec<IpAddr> {
 
 /// Returns the anonymous volumes that a replica's next container inherits, by mount path. They come from the records,
 /// and from the previous container for volumes that have no record yet.
-fn inherited_volumes(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
+fn inherited_volumes(world: &World<'_>, wanted: &WantedReplica<'_>) -> BTreeMap<String, String> {
     let view = world.records.view;
     let node = world.records.node;
     let mut volumes = volumes_of_previous(world, &wanted.desired.id);
@@ -104,9 +104,10 @@ fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, St
     let Some(previous) = split(world, id).outgoing.into_iter().next() else { return BTreeMap::new() };
     let other_containers =
         world.facts.containers.values().filter(|container| replica_of(container) != replica_of(previous));
-    let shared: BTreeSet<&String> = other_containers.flat_map(|container| container.anonymous.values()).collect();
-    let own = previous.kept_volumes().into_iter().filter(|(_, volume)| !shared.contains(volume));
-    own.map(|(target, volume)| (target.clone(), volume.clone())).collect()
+    let shared: BTreeSet<&String> =
+        other_containers.flat_map(|container| container.anonymous_volumes.values()).collect();
+    let candidate = previous.kept_volumes().into_iter().filter(|(_, volume)| !shared.contains(volume));
+    candidate.map(|(target, volume)| (target.clone(), volume.clone())).collect()
 }
 
 /// Returns the anonymous volumes to keep when the container `removed` is removed: those that have or will have a
@@ -116,9 +117,10 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
     let is_forced_drain =
         operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
-    let gets_records = mounts_at_removal(world, removed).is_some();
-    let keeps_all = gets_records || is_forced_drain;
-    let mounted = world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous.values());
+    let will_be_recorded = mounts_at_removal(world, removed).is_some();
+    let keeps_all = will_be_recorded || is_forced_drain;
+    let mounted =
+        world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous_volumes.values());
     let recorded = mounted.filter(|volume| world.records.view.copy_on(volume, world.records.node).is_some());
     let remaining =
         world.by_replica.get(id).into_iter().flatten().filter(|container| keeps_all || container.id != removed);
@@ -128,10 +130,10 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
 /// Returns the container of a service on this node whose namespaces or volumes the desired replica shares. It is
 /// running and not outgoing, and belongs to the replica that the scheduler pairs with this one: index `i` is paired
 /// with index `i mod count` of the other service. A global service has only one replica on the node.
-fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
-    let count = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
+fn peer<'a>(world: &World<'a>, wanted: &WantedReplica<'_>, service: &ServiceName) -> Option<&'a Container> {
+    let peer_spec = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
     let index = match wanted.desired.index {
-        ReplicaIndex::Index(index) => count.and_then(|spec| index.checked_rem(spec.replicas)),
+        ReplicaIndex::Index(index) => peer_spec.and_then(|spec| index.checked_rem(spec.replicas)),
         ReplicaIndex::Host(_) => None,
     };
     let index = index.map(|index| index.to_string());
@@ -157,11 +159,12 @@ fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Op
 
 /// Whether a single revision matches both the replica and the container. Sharing a container's namespaces or volumes
 /// grants its host access, which in an earlier revision may exceed what the current one allows.
-fn share_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
+fn share_revision(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Container) -> bool {
     let peer = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
     [Some(wanted.deployment), peer.map(|peer| peer.deployment)].into_iter().flatten().any(|revision| {
-        let own = revision.services.get(&wanted.desired.service);
-        own.is_some_and(|own| own.hash() == wanted.desired.spec_hash) && matches_revision(world, revision, container)
+        let candidate = revision.services.get(&wanted.desired.service);
+        candidate.is_some_and(|candidate| candidate.hash() == wanted.desired.spec_hash)
+            && matches_revision(world, revision, container)
     })
 }
 
@@ -175,12 +178,13 @@ fn matches_revision(world: &World<'_>, revision: &DeploymentSpec, container: &Co
         if !seen.insert(container.id.as_str()) {
             continue;
         }
-        let own = revision.services.get_key_value(container.label(label::SERVICE));
-        let Some((name, _)) = own.filter(|(_, spec)| spec.hash().as_str() == container.label(label::SPEC_HASH)) else {
+        let candidate = revision.services.get_key_value(container.label(label::SERVICE));
+        let Some((name, _)) = candidate.filter(|(_, spec)| spec.hash().as_str() == container.label(label::SPEC_HASH))
+        else {
             return false;
         };
         services.push(name);
-        for shared in &container.shares {
+        for shared in &container.namespace_peers {
             let Some(shared) = world.facts.containers.get(shared) else { return false };
             pending.push(shared);
         }
@@ -192,10 +196,10 @@ fn matches_revision(world: &World<'_>, revision: &DeploymentSpec, container: &Co
     let replica = replica_of(container).and_then(|id| world.records.wanted.get(&id));
     let filled: BTreeSet<String> = replica
         .iter()
-        .flat_map(|own| {
-            allowed
-                .iter()
-                .map(|text| jaco_types::Placeholder::fill(text, |placeholder| placeholder.value(own.desired, 0)))
+        .flat_map(|candidate| {
+            allowed.iter().map(|text| {
+                jaco_types::Placeholder::expand(text, |placeholder| placeholder.value(candidate.desired, 0))
+            })
         })
         .collect();
     mounted.all(|source| allowed.contains(source) || filled.contains(source))

@@ -91,7 +91,7 @@ impl Runtime {
             return Err(OneOffError::VolumeLocked.into());
         }
         let attached = shared.runner.engine.attach(&container, terminal.is_some()).await?;
-        shared.runner.perform(Job { step: Step::Start { container, again: false }, ..job }).await.result?;
+        shared.runner.perform(Job { step: Step::Start { container, has_run_before: false }, ..job }).await.result?;
         Ok((attached, intervention))
     }
 }

@@ -24,7 +24,7 @@ pub struct OpenVolume {
     location: Location,
     helper: Helper,
     saved_copy: Option<SavedCopy>,
-    _command: OwnedMutexGuard<()>,
+    _command_lock: OwnedMutexGuard<()>,
 }
 
 impl Runtime {
@@ -37,7 +37,7 @@ impl Runtime {
             let key = key.ok_or_else(|| VolumeError::NotInSpec { volume: name.to_owned() })?;
             return self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await?;
         };
-        let _writing = files.writing.lock(name).await;
+        let _lock = files.write_locks.lock(name).await;
         let layout = &files.options.layout;
         if files.find(name).await?.is_some() {
             return Ok(());
@@ -57,7 +57,7 @@ impl Runtime {
         self.open_locked(name, self.lock_volume(name)?).await
     }
 
-    async fn open_locked(&self, name: &str, _command: OwnedMutexGuard<()>) -> Result<OpenVolume, UserError> {
+    async fn open_locked(&self, name: &str, _command_lock: OwnedMutexGuard<()>) -> Result<OpenVolume, UserError> {
         let location = self.locate(name).await?;
         let mut helper = self.shared.runner.files.start_helper(vec![location.clone()]).await?;
         if self.shared.state_file(&location).await?.restore_pending {
@@ -69,7 +69,7 @@ impl Runtime {
             location,
             helper,
             saved_copy: None,
-            _command,
+            _command_lock,
         })
     }
 
@@ -78,7 +78,7 @@ impl Runtime {
         self.remove_cached_copies().await;
         self.check_not_mounted(name)?;
         let view = self.shared.store.view();
-        let command = self.lock_volume(name)?;
+        let command_lock = self.lock_volume(name)?;
         // Detect a missing image before the services are stopped.
         for (service_name, service) in &spec.services {
             if view.has_data_in(spec, service_name, name) {
@@ -86,8 +86,8 @@ impl Runtime {
             }
         }
         self.create_if_missing(spec, name).await?;
-        let mut volume = self.open_locked(name, command).await?;
-        let writing = self.shared.runner.files.writing.lock(name).await;
+        let mut volume = self.open_locked(name, command_lock).await?;
+        let write_lock = self.shared.runner.files.write_locks.lock(name).await;
         let state_file = self.shared.state_file(&volume.location).await?;
         match state_file.phase {
             Phase::New | Phase::Receiving | Phase::Moved => {
@@ -102,7 +102,7 @@ impl Runtime {
                 return Err(VolumeError::ExistingData { volume: display_name, host: host.to_owned() }.into());
             }
         }
-        drop(writing);
+        drop(write_lock);
         volume.helper.write(0, Operation::Clear, empty_body()).await.map(|_| volume)
     }
 
@@ -111,15 +111,15 @@ impl Runtime {
     pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
         let files = &self.shared.runner.files;
-        let command = self.lock_volume(name)?;
+        let command_lock = self.lock_volume(name)?;
         let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.is_self_contained_volume(key));
         let can_be_created = key.is_some() || self.shared.store.view().anonymous_copy(name).is_some();
         if !can_be_created || files.has_content(name).await? {
-            return self.open_locked(name, command).await;
+            return self.open_locked(name, command_lock).await;
         }
         self.create_if_missing(spec, name).await?;
-        let mut volume = self.open_locked(name, command).await?;
-        let writing = files.writing.lock(name).await;
+        let mut volume = self.open_locked(name, command_lock).await?;
+        let write_lock = files.write_locks.lock(name).await;
         let state_file = self.shared.state_file(&volume.location).await?;
         if !state_file.phase.has_content() {
             // The restored archive replaces what `--copy-data` or the seed would write to a new volume.
@@ -130,7 +130,7 @@ impl Runtime {
                 .write_state(StateFile { blob, name: state_file.name, ..StateFile::in_phase(Phase::Receiving) })
                 .await?;
         }
-        drop(writing);
+        drop(write_lock);
         Ok(volume)
     }
 }

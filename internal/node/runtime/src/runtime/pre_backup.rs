@@ -7,7 +7,7 @@ use jaco_types::UserError;
 
 use super::Runtime;
 use crate::error::FileError;
-use crate::plan::Records;
+use crate::plan::NodeRecords;
 
 /// Dumping a large database takes a long time.
 const PRE_BACKUP_TIMEOUT: Duration = Duration::from_hours(6);
@@ -16,7 +16,7 @@ impl Runtime {
     /// Runs the `pre_backup` commands of each running replica on these volumes once. Returns whether there were any.
     pub async fn run_pre_backup(&self, volumes: &[String]) -> Result<bool, UserError> {
         let view = self.shared.store.view();
-        let records = Records::read(&view, self.shared.node);
+        let records = NodeRecords::read(&view, self.shared.node);
         let mut has_run = false;
         let mounting = volumes.iter().flat_map(|volume| records.mounting(volume));
         let replicas = BTreeMap::from_iter(mounting.map(|wanted| (&wanted.desired.id, wanted)));

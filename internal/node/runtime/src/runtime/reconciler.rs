@@ -2,7 +2,7 @@
 //! and reports.
 //!
 //! A single task owns all state of the control loop. Anything slow runs in a separate task, which returns its result as
-//! a [`Done`].
+//! a [`TaskResult`].
 
 mod activity;
 mod containers;
@@ -32,7 +32,9 @@ use crate::engine::{Container, EngineError};
 use crate::files::data_mounts::DataMounts;
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Memory, NodeRecovery, Records, Run, Signals, Step, World, plan, shutdown};
+use crate::plan::{
+    ContainerRun, Facts, NodeRecords, NodeRecovery, ReplicaMemory, Signals, Step, World, plan, shutdown,
+};
 use crate::probe::Prober;
 use crate::pull::PullError;
 use crate::stored_logs;
@@ -45,7 +47,7 @@ use report_limiter::ReportLimiter;
 const RETRY_DELAY_MS: u64 = 1_000;
 
 /// The result of a background task.
-enum Done {
+enum TaskResult {
     EngineEventsEnded,
     CaughtUp(bool),
     Listed(Result<Listing, EngineError>),
@@ -60,7 +62,7 @@ enum Done {
         result: Result<(), PullError>,
     },
     /// `None` if the container has gone in the meantime.
-    Probed(Option<Box<(Run, Prober)>>),
+    Probed(Option<Box<(ContainerRun, Prober)>>),
     Reported(Result<(), ProposeError>),
     NodeReported(Result<(), ProposeError>),
 }
@@ -68,7 +70,7 @@ enum Done {
 /// The state of the control loop.
 pub(super) struct Reconciler {
     shared: Arc<Shared>,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<TaskResult>,
     engine_updates: mpsc::Receiver<EngineUpdate>,
     /// Passed to the task that watches Docker, which starts once there is a cluster.
     update_sender: Option<mpsc::Sender<EngineUpdate>>,
@@ -80,11 +82,11 @@ pub(super) struct Reconciler {
     inspecting: BTreeMap<String, bool>,
     signals: Signals,
     /// The active probes, by container ID.
-    probes: BTreeMap<String, probes::Probed>,
+    probes: BTreeMap<String, probes::ActiveProbe>,
     network: Option<NetworkStatus>,
     /// The number of reconnections when the last full listing began.
     listed_reconnections: u64,
-    memory: BTreeMap<ReplicaId, Memory>,
+    memory: BTreeMap<ReplicaId, ReplicaMemory>,
     /// The deployments that have replicas on this node.
     deployments: BTreeSet<DeploymentName>,
     /// The replicas with a step in progress.
@@ -98,7 +100,7 @@ pub(super) struct Reconciler {
     /// The versions of the registry credentials at the last pass.
     credential_versions: Vec<u64>,
     /// Whether stateful replicas were waiting for `accept-data` at the last pass.
-    data_waited: bool,
+    was_awaiting_acceptance: bool,
     catching_up: Activity,
     listing: Activity,
     reporting: Activity,
@@ -137,7 +139,7 @@ impl Reconciler {
             recovery: NodeRecovery::default(),
             engine_since_ms: booted_ms,
             credential_versions: Vec::new(),
-            data_waited: false,
+            was_awaiting_acceptance: false,
             catching_up: Activity::default(),
             listing: Activity::default(),
             reporting: Activity::default(),
@@ -150,7 +152,7 @@ impl Reconciler {
         }
     }
 
-    pub(super) async fn run(mut self, stop: CancellationToken, pulse: TaskHeartbeat) -> Result<(), RuntimeError> {
+    pub(super) async fn run(mut self, stop: CancellationToken, heartbeat: TaskHeartbeat) -> Result<(), RuntimeError> {
         let mut watcher = self.shared.store.watch(WatchFrom::Now);
         let mut lease = self.shared.exclusive.as_ref().map(|exclusive| exclusive.lease.subscribe());
         let mut network = self.shared.runner.networks.status();
@@ -159,8 +161,8 @@ impl Reconciler {
         let mut shutdown = self.shared.shutdown.subscribe();
         let mut wake_at = self.pass();
         loop {
-            pulse.beat();
-            let renewals = if self.follows_lease() { lease.as_mut() } else { None };
+            heartbeat.beat();
+            let renewals = if self.needs_lease_renewals() { lease.as_mut() } else { None };
             let wait = Duration::from_millis(wake_at.saturating_sub(self.now().mono_ms));
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
@@ -170,7 +172,7 @@ impl Reconciler {
                     Some(_) => {}
                 },
                 Some(update) = self.engine_updates.recv() => self.engine_updated(update),
-                Some(done) = self.tasks.join_next() => self.finish(done)?,
+                Some(task_result) = self.tasks.join_next() => self.finish(task_result)?,
                 Ok(()) = network.changed() => self.network.clone_from(&network.borrow()),
                 () = fencing::renewed(renewals) => {}
                 Ok(()) = interventions.changed() => {}
@@ -182,8 +184,8 @@ impl Reconciler {
             while let Ok(update) = self.engine_updates.try_recv() {
                 self.engine_updated(update);
             }
-            while let Some(done) = self.tasks.try_join_next() {
-                self.finish(done)?;
+            while let Some(task_result) = self.tasks.try_join_next() {
+                self.finish(task_result)?;
             }
             wake_at = self.pass();
         }
@@ -194,22 +196,22 @@ impl Reconciler {
         Now { wall_ms: self.shared.clock.now_ms(), mono_ms }
     }
 
-    fn finish(&mut self, done: Result<Done, JoinError>) -> Result<(), RuntimeError> {
+    fn finish(&mut self, task_result: Result<TaskResult, JoinError>) -> Result<(), RuntimeError> {
         let now = self.now();
-        match done.map_err(|error| RuntimeError::TaskFailed(error.to_string()))? {
-            Done::EngineEventsEnded | Done::Probed(None) => {}
-            Done::Probed(Some(changed)) => self.probe_changed(changed.0, changed.1),
-            Done::CaughtUp(caught_up) => {
+        match task_result.map_err(|error| RuntimeError::TaskFailed(error.to_string()))? {
+            TaskResult::EngineEventsEnded | TaskResult::Probed(None) => {}
+            TaskResult::Probed(Some(changed)) => self.probe_changed(changed.0, changed.1),
+            TaskResult::CaughtUp(caught_up) => {
                 self.catching_up.end();
                 self.caught_up = caught_up;
                 self.catching_up.not_before = if caught_up { NEVER } else { now.mono_ms + RETRY_DELAY_MS };
             }
-            Done::Listed(result) => self.listing_finished(result, now),
-            Done::Inspected { id, result } => self.inspection_finished(id, *result, now),
-            Done::Step(outcome) => self.step_finished(*outcome, now),
-            Done::Pulled { id, generation, result } => self.pull_finished(&id, generation, result, now),
-            Done::Reported(result) => self.report_finished(result, now),
-            Done::NodeReported(result) => self.node_report_finished(result, now),
+            TaskResult::Listed(result) => self.listing_finished(result, now),
+            TaskResult::Inspected { id, result } => self.inspection_finished(id, *result, now),
+            TaskResult::Step(outcome) => self.step_finished(*outcome, now),
+            TaskResult::Pulled { id, generation, result } => self.pull_finished(&id, generation, result, now),
+            TaskResult::Reported(result) => self.report_finished(result, now),
+            TaskResult::NodeReported(result) => self.node_report_finished(result, now),
         }
         Ok(())
     }
@@ -220,7 +222,7 @@ impl Reconciler {
         let now = self.now();
         let next_resync = now.after(self.shared.resync_interval);
         let Some(cluster) = view.cluster() else { return next_resync };
-        let mut records = Records::read(&view, self.shared.node);
+        let mut records = NodeRecords::read(&view, self.shared.node);
         records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
         let recovery_check = self.keep_expected(&mut records, now);
         self.watch_credentials(&view);
@@ -228,31 +230,31 @@ impl Reconciler {
         let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
         let all_mounts =
             self.containers.values().filter_map(|container| DataMounts::of(&view, self.shared.node, container));
-        let knows_all = self.engine.is_listed() && self.knows_all_containers();
-        self.shared.mounted.send_replace(knows_all.then(|| mounted.collect()));
-        self.shared.all_mounts.send_replace(knows_all.then(|| all_mounts.collect()));
+        let is_inventory_complete = self.engine.is_listed() && self.has_complete_inventory();
+        self.shared.mounted_directories.send_replace(is_inventory_complete.then(|| mounted.collect()));
+        self.shared.all_mounts.send_replace(is_inventory_complete.then(|| all_mounts.collect()));
         self.watch_engine(cluster);
         self.catch_up(now);
         self.list_all(cluster, now);
         self.report_node(&records, now);
-        let mut planned = None;
+        let mut plan_deadline = None;
         if self.engine.is_listed() {
-            self.shared.runner.networks.follow(&self.containers);
+            self.shared.runner.networks.sync_containers(&self.containers);
             self.shared.runner.logs.follow(stored_logs::logged(&records, &self.containers));
-            planned = self.reconcile(&records, cluster, now);
-        } else if self.follows_lease() {
+            plan_deadline = self.reconcile(&records, cluster, now);
+        } else if self.needs_lease_renewals() {
             // Docker is unavailable, but its containers may still be running, so the guard needs the renewed lease.
             self.update_guard(self.guard.orders.containers.clone());
         }
         let listing = self.engine.up().map(|_| &self.listing);
         let activities = [&self.catching_up, &self.reporting, &self.node_reporting, &self.guard.retry];
         let deadlines = activities.into_iter().chain(listing).filter_map(|activity| activity.wake_at(now));
-        deadlines.chain(planned).chain(recovery_check).fold(next_resync, u64::min)
+        deadlines.chain(plan_deadline).chain(recovery_check).fold(next_resync, u64::min)
     }
 
     /// Blocks steps for the replicas that a recovering node expects to be scheduled again, so that their containers are
     /// kept. Returns when to check them again.
-    fn keep_expected(&mut self, records: &mut Records<'_>, now: Now) -> Option<u64> {
+    fn keep_expected(&mut self, records: &mut NodeRecords<'_>, now: Now) -> Option<u64> {
         self.recovery = self.recovery.advance(records, now);
         let expected = self.recovery.expected(records, &self.containers, now);
         if expected.is_empty() || *self.shared.shutdown.borrow() != Shutdown::None {
@@ -267,7 +269,7 @@ impl Reconciler {
             let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
             self.tasks.spawn(async move {
                 engine_events::follow(shared, cluster_id, sender).await;
-                Done::EngineEventsEnded
+                TaskResult::EngineEventsEnded
             });
         }
     }
@@ -282,47 +284,47 @@ impl Reconciler {
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(async move {
             let view = tokio::time::timeout(Duration::from_secs(10), shared.store.linearizable_view()).await;
-            Done::CaughtUp(matches!(view, Ok(Ok(_))))
+            TaskResult::CaughtUp(matches!(view, Ok(Ok(_))))
         });
     }
 
     /// Plans, reports, and starts the steps. Returns the next deadline of the plan or the lease.
-    fn reconcile(&mut self, records: &Records<'_>, cluster: &ClusterMeta, now: Now) -> Option<u64> {
+    fn reconcile(&mut self, records: &NodeRecords<'_>, cluster: &ClusterMeta, now: Now) -> Option<u64> {
         let permits = self.permits(records.view, now);
         let EngineState::Up(engine) = &mut self.engine else { return None };
         let api = engine.api;
-        let watched = std::mem::replace(&mut engine.watched, true);
+        let watched = std::mem::replace(&mut engine.was_watched, true);
         self.deployments.clone_from(&records.deployments);
         let users = VolumeUsers { records, containers: &self.containers, busy: &self.busy };
         self.shared.interventions.send_if_modified(|all| all.advance_locks(&users));
         let locked_volumes = self.shared.interventions.borrow().locked_volumes();
-        let settled = self.shared.interventions.borrow().settled_replicas(records, &self.containers);
+        let frozen_replicas = self.shared.interventions.borrow().settled_replicas(records, &self.containers);
         self.shared.shutdown.send_if_modified(|shutdown| shutdown.begin(now.mono_ms, self.containers.values()));
         let shutdown_since_ms = self.shared.shutdown.borrow().since_ms();
         let facts = Facts {
             now,
             caught_up: self.caught_up,
-            watched,
-            reporting: self.reporting.is_in_progress(),
+            was_watched: watched,
+            is_reporting: self.reporting.is_in_progress(),
             permits: &permits,
             containers: &self.containers,
             signals: &self.signals,
             busy: &self.busy,
             retiring: &self.retiring,
             locked_volumes: &locked_volumes,
-            settled: &settled,
+            frozen: &frozen_replicas,
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms,
             default_monitor: self.shared.default_monitor,
         };
         let mut world = World::new(records, facts, &mut self.memory);
-        self.shared.runner.progress.retain(|id| world.knows(id));
+        self.shared.runner.progress.retain(|id| world.is_tracked(id));
         let plan = plan(&world);
         if let Some(since_ms) = shutdown_since_ms
             && shutdown::is_complete(&world)
         {
-            let over = Shutdown::Complete { since_ms };
-            self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, over) != over);
+            let complete = Shutdown::Complete { since_ms };
+            self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, complete) != complete);
         }
         let guarded = fencing::guarded(&world, &plan);
         let jobs: Vec<Job> = plan.steps.into_iter().map(|(id, step)| job(&world, cluster, api, id, step)).collect();
@@ -339,7 +341,7 @@ impl Reconciler {
             if matches!(job.step, Step::Withdraw { .. }) {
                 wake_at = Some(now.mono_ms);
             }
-            self.act(job, now);
+            self.start_step(job, now);
         }
         wake_at
     }

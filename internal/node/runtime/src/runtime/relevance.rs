@@ -26,16 +26,18 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation | Kind::Tombstone | Kind::NodeMark => {
             *change.key == *node.to_string()
         }
-        Kind::ReplicaDesired => is_either(change, |replica: &ReplicaDesired| replica.node == node),
+        Kind::ReplicaDesired => matches_before_or_after(change, |replica: &ReplicaDesired| replica.node == node),
         // A replica may depend on a service that runs on another node.
-        Kind::ReplicaObserved => is_either(change, |replica: &ReplicaObserved| {
+        Kind::ReplicaObserved => matches_before_or_after(change, |replica: &ReplicaObserved| {
             replica.node == node || deployments.contains(&replica.deployment)
         }),
         Kind::DeploymentRevision => {
-            is_either(change, |revision: &DeploymentRevision| deployments.contains(&revision.deployment))
+            matches_before_or_after(change, |revision: &DeploymentRevision| deployments.contains(&revision.deployment))
         }
-        Kind::ExclusiveSlot => is_either(change, |slot: &ExclusiveSlot| slot.owner == node),
-        Kind::VolumeCopy => is_either(change, |copy: &VolumeCopy| copy.node == node && copy.is_superseded()),
+        Kind::ExclusiveSlot => matches_before_or_after(change, |slot: &ExclusiveSlot| slot.owner == node),
+        Kind::VolumeCopy => {
+            matches_before_or_after(change, |copy: &VolumeCopy| copy.node == node && copy.is_superseded())
+        }
         Kind::Node
         | Kind::Deployment
         | Kind::RevisionCounter
@@ -77,7 +79,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
 }
 
 /// Whether the record matches the predicate before or after the change.
-fn is_either<T: Stored>(change: &Change, predicate: impl Fn(&T) -> bool) -> bool {
+fn matches_before_or_after<T: Stored>(change: &Change, predicate: impl Fn(&T) -> bool) -> bool {
     [change.before::<T>(), change.after::<T>()].into_iter().flatten().any(predicate)
 }
 

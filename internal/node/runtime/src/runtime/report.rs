@@ -50,18 +50,18 @@ fn update_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved
 /// Returns the transaction that updates the committed observations. It is empty if nothing changed.
 pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<ReplicaObserved>>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
-    for (id, now) in observed {
+    for (id, current) in observed {
         if transaction.writes.len() + transaction.audit.len() >= MAX_BATCH_SIZE {
             break;
         }
-        match (now, view.get::<ReplicaObserved>(id.as_str())) {
-            (Some(now), before) if before != Some(now) => {
-                check(&mut transaction, view, id);
-                transaction.put(now.clone());
-                audit_oom_kills(&mut transaction, view, before, now);
+        match (current, view.get::<ReplicaObserved>(id.as_str())) {
+            (Some(current), before) if before != Some(current) => {
+                check_observation_unchanged(&mut transaction, view, id);
+                transaction.put(current.clone());
+                audit_oom_kills(&mut transaction, view, before, current);
             }
             (None, Some(_)) => {
-                check(&mut transaction, view, id);
+                check_observation_unchanged(&mut transaction, view, id);
                 transaction.delete::<ReplicaObserved>(id.to_string());
             }
             (Some(_), _) | (None, None) => {}
@@ -76,17 +76,18 @@ fn audit_oom_kills(
     transaction: &mut Transaction,
     view: &View,
     before: Option<&ReplicaObserved>,
-    now: &ReplicaObserved,
+    current: &ReplicaObserved,
 ) {
     let is_new = |at_ms: &&u64| before.is_none_or(|before| !before.mishaps.memory_kills_ms.contains(at_ms));
-    for at_ms in now.mishaps.memory_kills_ms.iter().filter(is_new) {
-        let node = view.get::<Node>(&now.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
+    for at_ms in current.mishaps.memory_kills_ms.iter().filter(is_new) {
+        let node =
+            view.get::<Node>(&current.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
         // The event is timestamped at its commit, which is later than the kill if the daemon or the leader was down.
         let killed_at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*at_ms));
         let subject = [
-            ("deployment", now.deployment.to_string()),
-            ("service", now.service.to_string()),
-            ("replica_id", now.id.as_str().trim_end_matches(OLD_SUFFIX).to_owned()),
+            ("deployment", current.deployment.to_string()),
+            ("service", current.service.to_string()),
+            ("replica_id", current.id.as_str().trim_end_matches(OLD_SUFFIX).to_owned()),
             ("node", node),
             ("killed_at", killed_at.to_string()),
         ];
@@ -103,20 +104,20 @@ fn audit_oom_kills(
 
 /// Makes the transaction fail if the observation has changed. When a replica is rescheduled, two nodes write it in
 /// turn, and the old node must not overwrite the new node's report based on a stale view.
-fn check(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
+fn check_observation_unchanged(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
     transaction.check_unchanged::<ReplicaObserved>(id.as_str(), view.version::<ReplicaObserved>(id.as_str()));
 }
 
-/// Releases this node's exclusive slots whose replicas no longer run here. `runs` must cover every container on this
+/// Releases this node's exclusive slots whose replicas no longer run here. `is_local` must cover every container on this
 /// node, including those being created.
 pub(super) fn release_slots(
     transaction: &mut Transaction,
     view: &View,
     node: NodeId,
-    runs: impl Fn(&ReplicaId) -> bool,
+    is_local: impl Fn(&ReplicaId) -> bool,
 ) {
     let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
-    for slot in slots.filter(|slot| !runs(&slot.replica)).take(MAX_BATCH_SIZE) {
+    for slot in slots.filter(|slot| !is_local(&slot.replica)).take(MAX_BATCH_SIZE) {
         let key = slot.replica.as_str();
         transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));
         transaction.put(ExclusiveSlot { released: true, ..slot.clone() });
@@ -125,13 +126,13 @@ pub(super) fn release_slots(
 
 /// Returns the transaction that reports whether this node can run containers, or `None` if the cluster state is up to
 /// date. States that the leader sets (draining, down, …) are left unchanged. After an outage, the leader sets the node
-/// to `joining`, and the node sets itself to `ready` once it is `clean`: no undesired container is running on it.
+/// to `joining`, and the node sets itself to `ready` once it is `is_reconciled`: no undesired container is running on it.
 pub(super) fn node_status(
     view: &View,
     node: NodeId,
     engine: Result<(), &str>,
     network: &NetworkStatus,
-    clean: bool,
+    is_reconciled: bool,
 ) -> Option<Transaction> {
     let key = node.to_string();
     // The node was removed from the cluster, and its records with it.
@@ -145,7 +146,7 @@ pub(super) fn node_status(
         details: BTreeMap::new(),
         short_silences: Default::default(),
     });
-    let is_ours_to_set = match status.state {
+    let is_node_controlled = match status.state {
         NodeState::Joining | NodeState::Ready | NodeState::IsolationUnavailable => true,
         NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,
     };
@@ -160,12 +161,12 @@ pub(super) fn node_status(
             None => status.details.remove(key),
         };
     }
-    let unisolated = network.problems.get(&NetworkProblem::Isolation);
-    if is_ours_to_set {
-        let ready = engine.is_ok() && (clean || status.state == NodeState::Ready);
+    let isolation_problem = network.problems.get(&NetworkProblem::Isolation);
+    if is_node_controlled {
+        let ready = engine.is_ok() && (is_reconciled || status.state == NodeState::Ready);
         // A node that was down during its drain resumes the drain.
         status.state = match view.get::<NodeOperation>(&key) {
-            None if engine.is_ok() && unisolated.is_some() => NodeState::IsolationUnavailable,
+            None if engine.is_ok() && isolation_problem.is_some() => NodeState::IsolationUnavailable,
             _ if !ready => NodeState::Joining,
             None => NodeState::Ready,
             Some(operation) if operation.timed_out => NodeState::DrainTimeout,
@@ -174,7 +175,7 @@ pub(super) fn node_status(
     }
     let schedulable = status.state == NodeState::Ready;
     let mut transaction = Transaction::new(Actor::Runtime);
-    if let Some(reason) = unisolated
+    if let Some(reason) = isolation_problem
         && before.is_none_or(|before| !before.details.contains_key(ISOLATION_DETAIL))
     {
         let hostname = view.get::<Node>(&key).map(|node| node.hostname.to_string()).unwrap_or_default();
@@ -186,7 +187,7 @@ pub(super) fn node_status(
     if before != Some(&status) {
         transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key)).put(status);
     }
-    if view.get::<NodeSchedulability>(&key).map(|known| known.schedulable) != Some(schedulable) {
+    if view.get::<NodeSchedulability>(&key).map(|stored| stored.schedulable) != Some(schedulable) {
         let version = view.version::<NodeSchedulability>(&key);
         transaction
             .check_unchanged::<NodeSchedulability>(key, version)

@@ -19,8 +19,8 @@ impl Runtime {
         let image = engine.image(&sandbox.service.engine_image()).await?.ok_or(SandboxError::ImageRemoved)?;
         let mut body = sandbox::body(sandbox, &image.volumes);
         if engine.has_selinux().await? {
-            let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
-            selinux::label(&mut body.host.file_systems, &own);
+            let managed_files = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
+            selinux::label(&mut body.host.file_systems, &managed_files);
         }
         let id = engine.create_container(&sandbox.name, None, body).await?;
         if let Err(error) = engine.start(&id).await {

@@ -12,7 +12,7 @@ use crate::error::VolumeError;
 use crate::files::layout::Location;
 use crate::files::staging::is_staging_copy;
 use crate::files::state_file::StateFile;
-use crate::plan::Records;
+use crate::plan::NodeRecords;
 
 /// How long a restore waits for the backup of a large volume. The restore may have other volumes open in the meantime.
 const LOCK_TIMEOUT: Duration = Duration::from_hours(1);
@@ -22,7 +22,7 @@ pub struct ListedVolume {
     /// The volume. Only a named volume has labels.
     pub volume: Volume,
     /// The project files that were not updated because containers had modified them.
-    pub kept_files: Vec<String>,
+    pub preserved_files: Vec<String>,
     /// The disk usage, if known.
     pub bytes: Option<u64>,
 }
@@ -48,25 +48,25 @@ impl Runtime {
         let with_state_file: BTreeSet<String> = files.volumes_with_state_file().collect();
         // A copy that was moved here has no record of its own until it becomes valid. A removed node's copy may also be
         // on this host.
-        let may_be_here = |copy: &&VolumeCopy| {
+        let may_be_local = |copy: &&VolumeCopy| {
             copy.node == self.shared.node
                 || copy.is_file()
                 || with_state_file.contains(&copy.volume)
                 || view.version::<Node>(&copy.node.to_string()).is_none()
         };
-        let anonymous = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_some()).filter(may_be_here);
+        let anonymous = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_some()).filter(may_be_local);
         let names = BTreeSet::from_iter(anonymous.map(|copy| &copy.volume));
         for name in names {
-            let own = files.find(name).await?.filter(|own| own.state_file.phase.has_content());
-            found.extend(own.map(|own| (own.volume, own.state_file)));
+            let local = files.find(name).await?.filter(|local| local.state_file.phase.has_content());
+            found.extend(local.map(|local| (local.volume, local.state_file)));
         }
         for (volume, state_file) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
             // An empty volume in place of one that had data must be reported as missing.
             if state_file.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
-                let kept_files = state_file.kept_paths().take(MAX_LISTED_FILES).collect();
+                let preserved_files = state_file.kept_paths().take(MAX_LISTED_FILES).collect();
                 let bytes = state_file.look.and_then(|measurement| measurement.bytes);
-                listed.push(ListedVolume { volume, kept_files, bytes });
+                listed.push(ListedVolume { volume, preserved_files, bytes });
             }
         }
         Ok(listed)
@@ -80,7 +80,7 @@ impl Runtime {
     }
 
     pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, VolumeError> {
-        let lock = self.shared.runner.files.volume_commands.try_lock(name);
+        let lock = self.shared.runner.files.command_locks.try_lock(name);
         lock.ok_or_else(|| VolumeError::Busy { volume: name.to_owned() })
     }
 
@@ -90,7 +90,7 @@ impl Runtime {
     pub async fn until_volume_is_free(&self, name: &str, report: impl Fn(&str)) -> Result<(), UserError> {
         let Err(busy) = self.lock_volume(name) else { return Ok(()) };
         report("waiting for a backup or another command that is using the volume");
-        let free = tokio::time::timeout(LOCK_TIMEOUT, self.shared.runner.files.volume_commands.lock(name)).await;
+        let free = tokio::time::timeout(LOCK_TIMEOUT, self.shared.runner.files.command_locks.lock(name)).await;
         free.map(drop).map_err(|_| busy.into())
     }
 
@@ -99,24 +99,24 @@ impl Runtime {
     pub(super) async fn locate(&self, name: &str) -> Result<Location, UserError> {
         let is_recorded = self.shared.store.view().anonymous_copy(name).is_some();
         let found = self.shared.runner.files.find(name).await?;
-        let has_our_label = |volume: &Volume| volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id());
-        let found = found.filter(|found| is_recorded || has_our_label(&found.volume));
+        let has_cluster_label = |volume: &Volume| volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id());
+        let found = found.filter(|found| is_recorded || has_cluster_label(&found.volume));
         found.map(|found| found.location).ok_or_else(|| VolumeError::NotFound { volume: name.to_owned() }.into())
     }
 
     pub(super) fn check_not_mounted(&self, volume: &str) -> Result<(), VolumeError> {
         let view = self.shared.store.view();
-        let Some(wanted) = Records::read(&view, self.shared.node).mounting(volume).pop() else { return Ok(()) };
+        let Some(wanted) = NodeRecords::read(&view, self.shared.node).mounting(volume).pop() else { return Ok(()) };
         Err(VolumeError::Mounted { volume: volume.to_owned(), replica: wanted.desired.id.clone() })
     }
 
     /// Deletes a volume that no replica mounts.
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
-        let _command = self.lock_volume(name)?;
+        let _command_lock = self.lock_volume(name)?;
         let location = self.locate(name).await?;
         self.check_not_mounted(name)?;
         self.shared.runner.files.remove_cached_of(name).await;
-        let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
+        let _lock = self.shared.runner.files.write_locks.lock(&location.source()).await;
         self.shared.runner.files.delete_data(&location).await
     }
 }

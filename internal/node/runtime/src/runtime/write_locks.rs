@@ -52,8 +52,8 @@ impl Runtime {
             volumes.insert(files.find(name).await?.map_or_else(|| name.clone(), |found| found.location.source()));
         }
         let lock = WriteLock { mode, state: LockState::Requested };
-        let own = Interventions { write_locks: [(volumes.clone(), lock)].into(), ..Default::default() };
-        let intervention = Intervention::begin(&self.shared.interventions, own);
+        let request = Interventions { write_locks: [(volumes.clone(), lock)].into(), ..Default::default() };
+        let intervention = Intervention::begin(&self.shared.interventions, request);
         let mut changes = self.shared.interventions.subscribe();
         let started = Instant::now();
         let mut current = LockState::Requested;

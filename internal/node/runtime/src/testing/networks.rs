@@ -62,7 +62,7 @@ impl Networks for PlainNetworks {
         Ok(Addressing::default())
     }
 
-    fn follow(&self, _: &BTreeMap<String, Container>) {}
+    fn sync_containers(&self, _: &BTreeMap<String, Container>) {}
 
     fn status(&self) -> watch::Receiver<Option<NetworkStatus>> {
         self.status.subscribe()

@@ -31,13 +31,13 @@ pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Resul
         Service::Mail => return Err("email cannot be sent over HTTP".to_owned()),
         Service::Webhook => message.json(),
         Service::Slack => {
-            let text = with_title(message, MAX_SLACK_CHARS, for_slack);
+            let text = with_title(message, MAX_SLACK_CHARS, escape_slack);
             json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
         }
         Service::Discord => {
             // Without this, Discord responds before it knows whether the message was saved.
             url.query_pairs_mut().append_pair("wait", "true");
-            let content = with_title(message, MAX_DISCORD_CHARS, for_discord);
+            let content = with_title(message, MAX_DISCORD_CHARS, escape_discord);
             json!({"content": content, "allowed_mentions": {"parse": []}, "flags": NO_PREVIEWS})
         }
         Service::Telegram => {
@@ -77,12 +77,12 @@ fn with_title(message: &Message, limit: usize, escape: fn(&str) -> String) -> St
 }
 
 /// Escapes Slack markup. All mentions and labeled links are enclosed in `<` and `>`.
-fn for_slack(text: &str) -> String {
+fn escape_slack(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-fn for_discord(text: &str) -> String {
-    let escaped = |letter: char| "\\*_~|`<>[]#@".contains(letter).then_some('\\').into_iter().chain([letter]);
+fn escape_discord(text: &str) -> String {
+    let escaped = |c: char| "\\*_~|`<>[]#@".contains(c).then_some('\\').into_iter().chain([c]);
     text.chars().flat_map(escaped).collect()
 }
 
@@ -95,7 +95,7 @@ pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), DeliveryErr
         }
         200..=299 => Ok(()),
         400 if service == Service::Telegram
-            && let Some(chat) = new_chat(reply) =>
+            && let Some(chat) = migrated_chat_id(reply) =>
         {
             Err(DeliveryError::Rejected(format!(
                 "{reason}: the group was converted to a supergroup; add the target again with --chat={chat}"
@@ -110,7 +110,7 @@ pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), DeliveryErr
     }
 }
 
-fn new_chat(reply: &Reply) -> Option<i64> {
+fn migrated_chat_id(reply: &Reply) -> Option<i64> {
     serde_json::from_slice::<Value>(&reply.body).ok()?.pointer("/parameters/migrate_to_chat_id")?.as_i64()
 }
 
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_long_message_keeps_each_limit_and_counts_what_it_leaves_out() {
-        for what in ["<", "🙂", "\"", "a"].map(|letter| letter.repeat(400)) {
+        for what in ["<", "🙂", "\"", "a"].map(|c| c.repeat(400)) {
             let message = message(&what, 100);
             for (service, url, key, limit) in [
                 ("slack", "https://a.test/", "text", MAX_SLACK_CHARS),

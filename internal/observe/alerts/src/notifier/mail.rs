@@ -22,20 +22,20 @@ const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Result<Result<(), DeliveryError>, String> {
     let mail = compose(target, message)?;
     let tls = MailTls::of(url)?;
-    let sent = async {
-        let (stream, own_name) = mail_connection::open(url, tls, &target.roots).await?;
-        let talk = async {
-            let mut connection = AsyncSmtpConnection::connect_with_transport(stream, &own_name).await?;
+    let attempt = async {
+        let (stream, client_id) = mail_connection::open(url, tls, &target.roots).await?;
+        let session = async {
+            let mut connection = AsyncSmtpConnection::connect_with_transport(stream, &client_id).await?;
             if let Some((user, password)) = url_credentials(url) {
                 connection.auth(&[Mechanism::Plain, Mechanism::Login], &Credentials::new(user, password)).await?;
             }
             connection.send(mail.envelope(), &mail.formatted()).await?;
             Ok(connection)
         };
-        Ok::<Result<_, lettre::transport::smtp::Error>, String>(talk.await)
+        Ok::<Result<_, lettre::transport::smtp::Error>, String>(session.await)
     };
     let timed_out = |_| format!("no response within {} s", SEND_TIMEOUT.as_secs());
-    match timeout(SEND_TIMEOUT, Box::pin(sent)).await.map_err(timed_out)?? {
+    match timeout(SEND_TIMEOUT, Box::pin(attempt)).await.map_err(timed_out)?? {
         Ok(mut connection) => {
             // The server has already accepted the email, so the result of `QUIT` is irrelevant.
             drop(timeout(QUIT_TIMEOUT, connection.quit()).await);
@@ -70,10 +70,12 @@ fn compose(target: &Target, message: &Message) -> Result<lettre::Message, String
     let (from, recipients) = target.mailboxes()?;
     let id = format!("<{:032x}@{}>", rand::random::<u128>(), from.email.domain());
     // Suppresses automatic replies (RFC 3834).
-    let automatic = HeaderValue::new(HeaderName::new_from_ascii_str("Auto-Submitted"), "auto-generated".to_owned());
+    let auto_submitted =
+        HeaderValue::new(HeaderName::new_from_ascii_str("Auto-Submitted"), "auto-generated".to_owned());
     let builder = lettre::Message::builder().from(from).subject(message.title()).message_id(Some(id));
     let builder = recipients.into_iter().fold(builder, |builder, to| builder.to(to));
-    let mail = builder.raw_header(automatic).header(ContentType::TEXT_PLAIN).body(message.text(usize::MAX, str::len));
+    let mail =
+        builder.raw_header(auto_submitted).header(ContentType::TEXT_PLAIN).body(message.text(usize::MAX, str::len));
     mail.map_err(|error| format!("cannot build the email: {error}"))
 }
 

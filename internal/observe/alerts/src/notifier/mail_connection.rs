@@ -39,30 +39,33 @@ pub(super) async fn open(
         let mut stream = connect(&url).await?;
         let server_address = stream.peer_addr()?;
         // Use the IP address, because the server could not resolve a cluster hostname.
-        let own_name = match stream.local_addr()?.ip() {
+        let client_id = match stream.local_addr()?.ip() {
             IpAddr::V4(address) => ClientId::Ipv4(address),
             IpAddr::V6(address) => ClientId::Ipv6(address),
         };
         if tls == MailTls::Off {
-            return Ok((Connection::over(stream, b"", server_address), own_name));
+            return Ok((Connection::wrap(stream, b"", server_address), client_id));
         }
         if tls == MailTls::StartTls {
-            start_tls(&mut stream, &own_name).await?;
+            start_tls(&mut stream, &client_id).await?;
         }
-        let secured = Client::default().connector(roots).await?.connect(server_name(&url), stream).await?;
-        Ok((Connection::over(secured, if tls == MailTls::StartTls { GREETING } else { b"" }, server_address), own_name))
+        let tls_stream = Client::default().connector(roots).await?.connect(server_name(&url), stream).await?;
+        Ok((
+            Connection::wrap(tls_stream, if tls == MailTls::StartTls { GREETING } else { b"" }, server_address),
+            client_id,
+        ))
     };
     opened.await.map_err(|error: io::Error| cause(&error))
 }
 
 /// Negotiates STARTTLS. Anything that the server sent after its last response is discarded with the buffer, as RFC 3207
 /// requires.
-async fn start_tls(stream: &mut TcpStream, own_name: &ClientId) -> io::Result<()> {
+async fn start_tls(stream: &mut TcpStream, client_id: &ClientId) -> io::Result<()> {
     let (reader, mut writer) = stream.split();
     let mut responses = BufReader::new(reader.take(MAX_RESPONSE_BYTES));
     for (command, code, error_message) in [
         (String::new(), "220", "the server sent no SMTP greeting; port 465 requires smtps://"),
-        (format!("EHLO {own_name}\r\n"), "250", "the server rejected EHLO"),
+        (format!("EHLO {client_id}\r\n"), "250", "the server rejected EHLO"),
         (
             "STARTTLS\r\n".to_owned(),
             "220",
@@ -91,14 +94,14 @@ struct Connection {
 
 impl Connection {
     /// Wraps a stream. Reads return `prefix` before the stream's own bytes.
-    fn over(
+    fn wrap(
         stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static,
-        first: &'static [u8],
+        prefix: &'static [u8],
         server_address: SocketAddr,
     ) -> Box<dyn AsyncTokioStream> {
         let (reader, writer) = tokio::io::split(stream);
         Box::new(Connection {
-            reader: Box::new(first.chain(reader.take(MAX_RESPONSE_BYTES))),
+            reader: Box::new(prefix.chain(reader.take(MAX_RESPONSE_BYTES))),
             writer: Box::new(writer),
             server_address,
         })

@@ -11,7 +11,7 @@ use super::{add_request, mail_target, target};
 use crate::{Command, DeliveryError, list};
 
 fn silence(subject: &str, seconds: u64) -> Command {
-    Command::Silence { subject: subject.into(), length: Duration::from_secs(seconds) }
+    Command::Silence { subject: subject.into(), duration: Duration::from_secs(seconds) }
 }
 
 #[test]

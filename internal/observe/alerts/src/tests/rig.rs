@@ -44,12 +44,12 @@ impl Clock for World {
 }
 
 impl Sources for World {
-    fn own_health(&self) -> v1::Vitals {
+    fn local_health(&self) -> v1::Vitals {
         v1::Vitals { disks: vec![Default::default()], ..Default::default() }
     }
 
-    fn health_of<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
-        Box::pin(std::future::ready(Ok(self.own_health())))
+    fn fetch_health<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+        Box::pin(std::future::ready(Ok(self.local_health())))
     }
 
     fn no_quorum_for(&self) -> Option<Duration> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_problems::{Facts, Selection, find};
+use jaco_problems::{DetectionInputs, Selection, find};
 use jaco_state::{ProposeError, Store};
 use jaco_types::NodeState::{Down, Ready};
 use jaco_types::{AlertState, BackupSettings};
@@ -56,7 +56,7 @@ async fn broken_preview_is_a_non_critical_problem_and_fires_no_alert() {
         };
         rig.cluster.write(fill).unwrap();
         assert_eq!(rig.pass(HOUR).await.is_empty(), is_preview);
-        let problems = find(&rig.cluster.store.view(), &Facts::default(), Selection::default());
+        let problems = find(&rig.cluster.store.view(), &DetectionInputs::default(), Selection::default());
         assert_eq!(Vec::from_iter(problems.iter().map(|problem| problem.is_critical)), [!is_preview]);
     }
 }
@@ -93,14 +93,14 @@ async fn hanging_or_rate_limited_target_blocks_no_other_and_catches_up_later() {
         rig.pass(100).await,
         ["30 busy? c is down", "30 good c is down", "30 slow? c is down", "85 slow c is down"]
     );
-    let problems = find(&rig.cluster.store.view(), &Facts::default(), Selection::default());
+    let problems = find(&rig.cluster.store.view(), &DetectionInputs::default(), Selection::default());
     assert_eq!(problems.last().unwrap().what, "cannot deliver alerts to target busy: the server returned 429");
     rig.set_state("c", Ready);
     assert_eq!(
         rig.pass(HOUR).await,
         ["120 good Resolved: c is down", "120 slow Resolved: c is down", "330 busy Resolved: c is down"]
     );
-    assert!(find(&rig.cluster.store.view(), &Facts::default(), Selection::default()).is_empty());
+    assert!(find(&rig.cluster.store.view(), &DetectionInputs::default(), Selection::default()).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,7 +169,7 @@ async fn a_restored_cluster_names_itself_and_sends_no_heartbeat_until_backups_re
 #[tokio::test(start_paused = true)]
 async fn silence_delays_an_alert_until_it_expires_but_not_a_resolution() {
     let rig = Rig::new(&["chat"]).await;
-    let silence = |seconds| Command::Silence { subject: "c".into(), length: Duration::from_secs(seconds) };
+    let silence = |seconds| Command::Silence { subject: "c".into(), duration: Duration::from_secs(seconds) };
     rig.command(silence(600)).await.unwrap();
     rig.set_state("c", Down);
     assert_eq!(rig.pass(HOUR).await, ["600 chat c is down"]);

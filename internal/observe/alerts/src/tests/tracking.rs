@@ -109,9 +109,9 @@ fn escalation_is_sent_at_once_and_alert_stays_firing_while_its_node_is_unrespons
     assert_eq!(run.with(100, std::slice::from_ref(&disk)), ["30 disk_full c"]);
     assert_eq!(run.with(100, &[Problem { is_critical: true, ..disk.clone() }]), ["100 Now critical: disk_full c"]);
     assert_eq!(run.with(100, &[disk]), NONE);
-    run.findings.unseen.insert(hostname("c"));
+    run.findings.unobserved_nodes.insert(hostname("c"));
     assert_eq!(run.with(36_000, &[]), NONE);
-    run.findings.unseen.clear();
+    run.findings.unobserved_nodes.clear();
     assert_eq!(run.with(700, &[]), ["36900 Resolved: disk_full c"]);
 }
 
@@ -121,9 +121,9 @@ fn pending_period_pauses_while_the_node_is_unresponsive() {
         (Run::default(), [Problem { reporter: Some(hostname("c")), ..problem(Kind::NodeImpaired, "c") }]);
     for silence in [400, 5, 100] {
         assert_eq!(run.with(25, &loss), NONE);
-        run.findings.unseen.insert(hostname("c"));
+        run.findings.unobserved_nodes.insert(hostname("c"));
         assert_eq!(run.with(silence, &[]), NONE);
-        run.findings.unseen.clear();
+        run.findings.unobserved_nodes.clear();
     }
     assert_eq!(run.with(25, &loss), ["590 node_impaired c"]);
     assert_eq!(run.tracker.alerts["node_impaired:c"].since_ms, 425_001, "the long silence has ended the first wait");

@@ -8,7 +8,7 @@ use jaco_types::{LogLine, LogStream, LoggedContainer, UserError};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::ReaderHandle;
-use super::replay::{LastLines, LineOrder, may_follow_a_skip};
+use super::replay::{LastLines, LineOrder, may_have_skipped_lines};
 use super::resume::{Resume, Step, advanced, position_after_time};
 use super::stall::{self, Lines, ReadError};
 use super::window::Window;
@@ -39,13 +39,13 @@ enum ReadOutcome {
     /// The container exited, or Docker stopped.
     Closed,
     /// The read started after the last stored line.
-    TooLate,
+    WindowTooSmall,
     /// The read returned neither the last stored line nor a later one.
     NotFound,
     /// Docker cannot read past a corrupt spot in its log file, for example after a power failure.
     Corrupt,
     /// Lines may have been skipped or repeated. Only a read without follow mode can determine which lines come next.
-    InDoubt,
+    Uncertain,
     /// Docker sends no tail, for example after its log file was truncated.
     NoTail,
 }
@@ -61,7 +61,7 @@ enum Uncertainty {
 
 pub(super) struct Reader {
     logs: Logs,
-    followed: Arc<ReaderHandle>,
+    handle: Arc<ReaderHandle>,
     /// The position after the stored lines.
     position: Option<Position>,
     /// The position at which a read last stalled.
@@ -69,16 +69,16 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(logs: Logs, followed: Arc<ReaderHandle>) -> Reader {
-        Reader { logs, followed, position: None, stalled_at: None }
+    pub(super) fn new(logs: Logs, handle: Arc<ReaderHandle>) -> Reader {
+        Reader { logs, handle, position: None, stalled_at: None }
     }
 
     /// Returns a gap if the container was removed before its log was read to the end.
     pub(super) async fn run(mut self) -> Option<LineBatch> {
-        let mut requests = self.followed.requests.subscribe();
+        let mut requests = self.handle.requests.subscribe();
         let mut delay = INITIAL_BACKOFF;
         let mut failure = None;
-        let mut read_through_start = None;
+        let mut fully_read_start_ms = None;
         loop {
             let request = requests.borrow_and_update().clone();
             if request.is_gone {
@@ -87,13 +87,13 @@ impl Reader {
             let before = self.position;
             failure = self.read().await.err();
             if failure.is_none() {
-                read_through_start = Some(request.container.started_at_ms);
+                fully_read_start_ms = Some(request.container.started_at_ms);
             } else if request.container.is_up || request.is_being_removed {
                 // The previous read may have ended because Docker stopped, not because the container exited.
-                read_through_start = None;
+                fully_read_start_ms = None;
             }
-            self.followed.progress.send_modify(|progress| {
-                progress.read_for = Some(request.clone());
+            self.handle.progress.send_modify(|progress| {
+                progress.last_request = Some(request.clone());
                 progress.failure.clone_from(&failure);
             });
             if failure.is_none() && request.is_being_removed {
@@ -108,7 +108,7 @@ impl Reader {
                 _ = requests.changed() => {}
             }
         }
-        if read_through_start == Some(requests.borrow().container.started_at_ms) {
+        if fully_read_start_ms == Some(requests.borrow().container.started_at_ms) {
             return None;
         }
         let cause = failure.map(|error| format!(": {}", error.message)).unwrap_or_default();
@@ -118,7 +118,7 @@ impl Reader {
 
     /// Stores all existing and new lines from Docker until the container exits.
     async fn read(&mut self) -> Result<(), UserError> {
-        let id = self.followed.id();
+        let id = self.handle.id();
         let log_stream = self.log_stream();
         let stored = move |disk: &mut Disk| Ok((disk.position(&id), disk.positions_lost_at_ns(&log_stream)));
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
@@ -129,7 +129,7 @@ impl Reader {
             self.skip_uncertain(Uncertainty::PositionLost { at_ns: lost_at_ns }).await?;
         }
         let is_running = {
-            let request = self.followed.requests.borrow();
+            let request = self.handle.requests.borrow();
             request.container.is_up && !request.is_being_removed
         };
         // Avoid follow mode if the stored position is in the future: the read would wait for a later line until the
@@ -151,9 +151,9 @@ impl Reader {
                     Window::at(self.position, true)
                 }
                 ReadOutcome::Closed | ReadOutcome::NotFound => return Ok(()),
-                ReadOutcome::InDoubt => Window::at(self.position, false),
+                ReadOutcome::Uncertain => Window::at(self.position, false),
                 ReadOutcome::NoTail => Window::ALL,
-                ReadOutcome::TooLate => window.widened(),
+                ReadOutcome::WindowTooSmall => window.widened(),
                 ReadOutcome::Corrupt if window.tail == Some(0) => {
                     return Err(LogError::CorruptEngineLog.into());
                 }
@@ -178,7 +178,7 @@ impl Reader {
             Uncertainty::ClockSetBack => (0, u64::MAX, CLOCK_SET_BACK),
         };
         let entire_log = ReadOptions { follow: false, since_ms: None, tail: None };
-        let mut lines = self.logs.parts().engine.read(&self.followed.id(), entire_log);
+        let mut lines = self.logs.parts().engine.read(&self.handle.id(), entire_log);
         let mut skipped = None;
         while let Some(line) = lines.try_next().await?.filter(|line| line.time_ns <= until_ns) {
             if line.time_ns == 0 {
@@ -199,7 +199,7 @@ impl Reader {
 
     /// Stores the lines before `until_ns` that an abandoned read still yields. Returns whether the read reached that
     /// time.
-    async fn salvage(&mut self, mut lines: Lines, until_ns: u64) -> Result<bool, UserError> {
+    async fn drain_abandoned(&mut self, mut lines: Lines, until_ns: u64) -> Result<bool, UserError> {
         let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
         let mut last_lines = LastLines::default();
         let is_reached = loop {
@@ -223,26 +223,26 @@ impl Reader {
     /// deleted.
     async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<ReadOutcome, UserError> {
         let read_options = ReadOptions { follow: window.follows, since_ms: None, tail: window.tail };
-        let generation = self.followed.requests.borrow().generation;
+        let generation = self.handle.requests.borrow().generation;
         // Disable stall detection if the last restart after a stall found no new lines. That stall was a false alarm,
         // which would only repeat.
-        let is_watched = self.stalled_at.is_none() || self.stalled_at != self.position;
-        let mut lines = stall::read(&self.logs, self.followed.id(), read_options, is_watched);
+        let detects_stalls = self.stalled_at.is_none() || self.stalled_at != self.position;
+        let mut lines = stall::read(&self.logs, self.handle.id(), read_options, detects_stalls);
         let mut resume = Resume::new(self.position, window.tail);
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut position = self.position;
-        let mut lacks_beginning = self.position.is_none() && window.tail.is_some();
+        let mut has_gap = self.position.is_none() && window.tail.is_some();
         let mut last_lines = LastLines::default();
-        let mut store_at = Instant::now();
+        let mut flush_at = Instant::now();
         let outcome = loop {
-            let awaited_since_ms = self.logs.parts().clock.now_ms();
+            let wait_started_ms = self.logs.parts().clock.now_ms();
             let next = if batch.is_empty() {
                 let first = self.next_line(&mut lines, generation).await;
-                store_at = Instant::now() + LINGER;
+                flush_at = Instant::now() + LINGER;
                 Ok(first)
             } else {
-                timeout_at(store_at, lines.next()).await
+                timeout_at(flush_at, lines.next()).await
             };
             let is_due = next.is_err();
             match next {
@@ -252,37 +252,37 @@ impl Reader {
                 Ok(Some(Err(ReadError::NoTail))) => break Ok(ReadOutcome::NoTail),
                 Ok(Some(Err(ReadError::Stalled))) => {
                     self.stalled_at = position;
-                    break Ok(ReadOutcome::InDoubt);
+                    break Ok(ReadOutcome::Uncertain);
                 }
                 Ok(Some(Ok(line))) if line.time_ns == 0 => break Ok(ReadOutcome::Corrupt),
                 Ok(Some(Ok(line))) => {
                     match resume.classify(line.time_ns) {
                         Step::Skip => continue,
-                        Step::Missed if window.can_widen => break Ok(ReadOutcome::TooLate),
-                        Step::Missed => lacks_beginning = true,
+                        Step::Missed if window.can_widen => break Ok(ReadOutcome::WindowTooSmall),
+                        Step::Missed => has_gap = true,
                         Step::Take => {}
                     }
                     let mut reason = NOT_IN_ENGINE;
-                    if let Some(earlier) = abandoned.take().filter(|_| lacks_beginning) {
+                    if let Some(earlier) = abandoned.take().filter(|_| has_gap) {
                         // The abandoned read may have skipped a whole file, so the gap is still recorded.
-                        if self.salvage(earlier, line.time_ns).await? {
+                        if self.drain_abandoned(earlier, line.time_ns).await? {
                             reason = ROTATED;
                         }
                         position = self.position;
                     }
                     if window.follows
-                        && !lacks_beginning
-                        && position.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms))
+                        && !has_gap
+                        && position.is_some_and(|before| may_have_skipped_lines(before.time_ns, &line, wait_started_ms))
                     {
                         *abandoned = Some(stream::iter([Ok(line)]).chain(lines).boxed());
-                        break Ok(ReadOutcome::InDoubt);
+                        break Ok(ReadOutcome::Uncertain);
                     }
                     match last_lines.compare(&line) {
                         LineOrder::New => {}
                         LineOrder::Earlier if skip_replay(&mut lines, position).await => continue,
-                        LineOrder::Earlier | LineOrder::Same => break Ok(ReadOutcome::InDoubt),
+                        LineOrder::Earlier | LineOrder::Same => break Ok(ReadOutcome::Uncertain),
                     }
-                    if std::mem::take(&mut lacks_beginning) {
+                    if std::mem::take(&mut has_gap) {
                         batch.push(LogLine { time_ns: line.time_ns, stream: LogStream::Lost, text: reason.to_owned() });
                     }
                     position = Some(advanced(position, line.time_ns));
@@ -303,7 +303,7 @@ impl Reader {
     /// Waits for a line. Returns `None` at the end of the read, or if the read hangs although a newer one was requested
     /// after `generation`.
     async fn next_line(&self, lines: &mut Lines, generation: u64) -> Option<Result<LogLine, ReadError>> {
-        let mut requests = self.followed.requests.subscribe();
+        let mut requests = self.handle.requests.subscribe();
         tokio::select! {
             biased;
             line = lines.next() => return line,
@@ -330,17 +330,17 @@ impl Reader {
     fn set_position(&mut self, position: Option<Position>) {
         self.position = position.filter(|position| position.time_ns != 0);
         let latest_ns = self.position.map_or(0, |position| position.latest_ns);
-        self.followed.progress.send_modify(|progress| progress.latest_ns = latest_ns);
+        self.handle.progress.send_modify(|progress| progress.latest_ns = latest_ns);
     }
 
     fn log_stream(&self) -> LogStreamId {
-        let LoggedContainer { deployment, service, .. } = self.followed.requests.borrow().container.clone();
+        let LoggedContainer { deployment, service, .. } = self.handle.requests.borrow().container.clone();
         LogStreamId { deployment, service, origin: self.logs.parts().node }
     }
 
     fn line_batch(&self, lines: Vec<LogLine>, position: Option<Position>) -> LineBatch {
         let parts = self.logs.parts();
-        let container = self.followed.requests.borrow().container.clone();
+        let container = self.handle.requests.borrow().container.clone();
         let revision = container.revision.or(self.position.map(|position| position.revision)).unwrap_or(0);
         let source = Source { replica: container.replica.to_string(), revision, host: parts.hostname.to_string() };
         LineBatch {

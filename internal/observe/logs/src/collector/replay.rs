@@ -14,9 +14,9 @@ pub(super) const MIN_ROTATION_INTERVAL_NS: u64 = 20_000_000;
 
 /// Returns whether Docker may have skipped lines before `line`: the reader is behind, and the time since the previous
 /// line is long enough to fill a whole file.
-pub(super) fn may_follow_a_skip(before_ns: u64, line: &LogLine, awaited_since_ms: u64) -> bool {
-    let is_behind = line.time_ns / 1_000_000 <= awaited_since_ms;
-    is_behind && line.time_ns.saturating_sub(before_ns) >= MIN_ROTATION_INTERVAL_NS
+pub(super) fn may_have_skipped_lines(previous_ns: u64, line: &LogLine, wait_started_ms: u64) -> bool {
+    let is_behind = line.time_ns / 1_000_000 <= wait_started_ms;
+    is_behind && line.time_ns.saturating_sub(previous_ns) >= MIN_ROTATION_INTERVAL_NS
 }
 
 /// How a line's timestamp compares with that of the previous line in its output stream.
@@ -38,11 +38,11 @@ impl LastLines {
     pub(super) fn compare(&mut self, line: &LogLine) -> LineOrder {
         let [stdout, stderr] = &mut self.0;
         let last = if line.stream == LogStream::Stderr { stderr } else { stdout };
-        let own = (line.time_ns, crc32fast::hash(line.text.as_bytes()));
+        let fingerprint = (line.time_ns, crc32fast::hash(line.text.as_bytes()));
         if last.is_some_and(|(time_ns, _)| line.time_ns < time_ns) {
             return LineOrder::Earlier;
         }
-        if last.replace(own) == Some(own) && line.text.len() < LONG_LINE_BYTES {
+        if last.replace(fingerprint) == Some(fingerprint) && line.text.len() < LONG_LINE_BYTES {
             LineOrder::Same
         } else {
             LineOrder::New

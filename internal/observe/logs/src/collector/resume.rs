@@ -17,7 +17,7 @@ pub(super) enum Step {
 /// Tracks the search for the resume position during one read.
 pub(super) struct Resume {
     /// The position to find. `None` once it is found.
-    sought: Option<Position>,
+    target: Option<Position>,
     /// The number of trailing lines requested from Docker.
     tail: Option<u32>,
     seen: u64,
@@ -26,34 +26,34 @@ pub(super) struct Resume {
 
 impl Resume {
     pub(super) fn new(stored: Option<Position>, tail: Option<u32>) -> Resume {
-        Resume { sought: stored, tail, seen: 0, repeats: 0 }
+        Resume { target: stored, tail, seen: 0, repeats: 0 }
     }
 
     pub(super) fn is_seeking(&self) -> bool {
-        self.sought.is_some()
+        self.target.is_some()
     }
 
     /// Decides what to do with a line. All lines after a [`Step::Missed`] are taken.
     pub(super) fn classify(&mut self, time_ns: u64) -> Step {
-        let Some(sought) = self.sought else { return Step::Take };
+        let Some(target) = self.target else { return Step::Take };
         self.seen += 1;
         // A position without repeats comes from `position_after_time` and refers to a time, not a line. Any earlier
         // line then proves that the read skipped nothing.
-        let is_line = sought.repeats > 0;
-        if !is_line && time_ns > sought.time_ns && self.seen > 1 {
-            self.sought = None;
+        let is_exact_line = target.repeats > 0;
+        if !is_exact_line && time_ns > target.time_ns && self.seen > 1 {
+            self.target = None;
             return Step::Take;
         }
-        if is_line && time_ns == sought.time_ns {
+        if is_exact_line && time_ns == target.time_ns {
             self.repeats += 1;
-            if self.repeats >= sought.repeats {
-                self.sought = None;
+            if self.repeats >= target.repeats {
+                self.target = None;
             }
             return Step::Skip;
         }
         let is_past_the_tail = self.tail.is_some_and(|tail| self.seen > u64::from(tail));
-        if time_ns > sought.latest_ns || is_past_the_tail {
-            self.sought = None;
+        if time_ns > target.latest_ns || is_past_the_tail {
+            self.target = None;
             return Step::Missed;
         }
         Step::Skip
@@ -66,10 +66,10 @@ pub(super) fn position_after_time(time_ns: u64) -> Position {
 }
 
 /// Returns the position after one more line.
-pub(super) fn advanced(before: Option<Position>, time_ns: u64) -> Position {
-    let before = before.unwrap_or_default();
-    let repeats = if before.time_ns == time_ns { before.repeats + 1 } else { 1 };
-    Position { time_ns, repeats, latest_ns: before.latest_ns.max(time_ns), ..before }
+pub(super) fn advanced(previous: Option<Position>, time_ns: u64) -> Position {
+    let previous = previous.unwrap_or_default();
+    let repeats = if previous.time_ns == time_ns { previous.repeats + 1 } else { 1 };
+    Position { time_ns, repeats, latest_ns: previous.latest_ns.max(time_ns), ..previous }
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
 
     /// `.` is skipped, `+` taken, `!` missed.
     fn steps(stored: &[u64], sent: &[u64], tail: Option<u32>) -> String {
-        let position = stored.iter().fold(None, |before, time_ns| Some(advanced(before, *time_ns)));
+        let position = stored.iter().fold(None, |previous, time_ns| Some(advanced(previous, *time_ns)));
         let mut resume = Resume::new(position, tail);
         let symbol = |time_ns: &u64| match resume.classify(*time_ns) {
             Step::Skip => '.',

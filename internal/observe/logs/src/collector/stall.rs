@@ -35,25 +35,25 @@ pub(super) enum ReadError {
 
 pub(super) type Lines = BoxStream<'static, Result<LogLine, ReadError>>;
 
-pub(super) fn read(logs: &Logs, container: String, read_options: ReadOptions, is_watched: bool) -> Lines {
-    let lines = read_watched(logs, container, read_options, is_watched);
+pub(super) fn read(logs: &Logs, container: String, read_options: ReadOptions, detects_stalls: bool) -> Lines {
+    let lines = read_watched(logs, container, read_options, detects_stalls);
     if read_options.tail.is_none_or(|tail| tail == 0) {
         return lines;
     }
     // A tail is requested only if the log has had lines, so the first line is due immediately.
-    let begun = async move {
+    let started = async move {
         match timeout(MIN_LIVE_CHECK_INTERVAL, StreamExt::into_future(lines)).await {
             Ok((Some(first), rest)) => stream::iter([first]).chain(rest).boxed(),
             Ok((None, _)) => stream::empty().boxed(),
             Err(_) => stream::iter([Err(ReadError::NoTail)]).boxed(),
         }
     };
-    stream::once(begun).flatten().boxed()
+    stream::once(started).flatten().boxed()
 }
 
-fn read_watched(logs: &Logs, container: String, read_options: ReadOptions, is_watched: bool) -> Lines {
+fn read_watched(logs: &Logs, container: String, read_options: ReadOptions, detects_stalls: bool) -> Lines {
     let lines = logs.parts().engine.read(&container, read_options);
-    if !read_options.follow || !is_watched {
+    if !read_options.follow || !detects_stalls {
         return lines.map_err(ReadError::Failed).boxed();
     }
     let watched = WatchedRead {
@@ -62,9 +62,9 @@ fn read_watched(logs: &Logs, container: String, read_options: ReadOptions, is_wa
         lines,
         last_ns: None,
         pending_ns: None,
-        unfinished_on: None,
+        partial_line_stream: None,
         line_timeout: IDLE_TIMEOUT,
-        is_live: false,
+        is_caught_up: false,
     };
     stream::unfold(watched, async |mut watched| Some((watched.next().await?, watched))).boxed()
 }
@@ -85,11 +85,11 @@ struct WatchedRead {
     pending_ns: Option<u64>,
     /// The output stream of the pending line, if that line may be incomplete. A read withholds a long line until it is
     /// complete, while the other output stream continues.
-    unfinished_on: Option<LogStream>,
+    partial_line_stream: Option<LogStream>,
     /// How long to wait for the next line.
     line_timeout: Duration,
     /// Whether the read has caught up with Docker's last line.
-    is_live: bool,
+    is_caught_up: bool,
 }
 
 impl WatchedRead {
@@ -100,15 +100,15 @@ impl WatchedRead {
             if self.last_ns.is_none() {
                 break self.lines.next().await;
             }
-            match timeout(if self.is_live { check_interval } else { self.line_timeout }, self.lines.next()).await {
+            match timeout(if self.is_caught_up { check_interval } else { self.line_timeout }, self.lines.next()).await {
                 Ok(line) => break line,
                 Err(_) if self.pending_ns.is_some() => return Some(Err(ReadError::Stalled)),
-                Err(_) if self.is_live => check_interval = MAX_LIVE_CHECK_INTERVAL,
+                Err(_) if self.is_caught_up => check_interval = MAX_LIVE_CHECK_INTERVAL,
                 Err(_) => {}
             }
             let Ok(Ok(last)) = timeout(LINE_TIMEOUT, last_engine_line(&self.logs, &self.container)).await else {
                 // A busy Docker daemon is no reason to abandon a working read, so retry once.
-                if self.is_live && !last_query_failed {
+                if self.is_caught_up && !last_query_failed {
                     (last_query_failed, check_interval) = (true, MIN_LIVE_CHECK_INTERVAL);
                     continue;
                 }
@@ -116,23 +116,23 @@ impl WatchedRead {
             };
             last_query_failed = false;
             let pending = last.filter(|last| Some(last.time_ns) > self.last_ns);
-            self.unfinished_on =
+            self.partial_line_stream =
                 pending.as_ref().filter(|last| last.text.len() >= LONG_LINE_BYTES - 1).map(|last| last.stream);
-            self.line_timeout = if self.unfinished_on.is_some() { Duration::MAX } else { LINE_TIMEOUT };
-            (self.is_live, self.pending_ns) = (pending.is_none(), pending.map(|last| last.time_ns));
+            self.line_timeout = if self.partial_line_stream.is_some() { Duration::MAX } else { LINE_TIMEOUT };
+            (self.is_caught_up, self.pending_ns) = (pending.is_none(), pending.map(|last| last.time_ns));
         };
         let line = match line? {
             Ok(line) => line,
             Err(error) => return Some(Err(ReadError::Failed(error))),
         };
-        if self.unfinished_on.is_some_and(|stream| stream != line.stream) {
+        if self.partial_line_stream.is_some_and(|stream| stream != line.stream) {
             return Some(Ok(line));
         }
         self.last_ns = Some(line.time_ns);
         match self.pending_ns.take_if(|pending_ns| line.time_ns >= *pending_ns) {
             Some(pending_ns) if line.time_ns > pending_ns => Some(Err(ReadError::Stalled)),
             Some(_) => {
-                (self.line_timeout, self.unfinished_on) = (IDLE_TIMEOUT, None);
+                (self.line_timeout, self.partial_line_stream) = (IDLE_TIMEOUT, None);
                 Some(Ok(line))
             }
             None => Some(Ok(line)),

@@ -33,28 +33,29 @@ pub(super) struct Batch {
 impl Batch {
     /// Takes the first lines, up to `max_bytes` but at least one. Each log stream gets an equal share, so that a noisy
     /// one does not delay the others.
-    pub(super) fn of(read: Vec<(LogStreamId, Vec<Entry>)>, max_bytes: usize) -> io::Result<Batch> {
+    pub(super) fn of(streams: Vec<(LogStreamId, Vec<Entry>)>, max_bytes: usize) -> io::Result<Batch> {
         let mut request = ExportLogsServiceRequest::default();
         let mut next = Cursor::new();
         let mut lines = 0;
         let mut bytes = 0;
-        let share = max_bytes / read.len().max(1);
-        for (name, entries) in read {
+        let share = max_bytes / streams.len().max(1);
+        for (stream_id, entries) in streams {
             let (mut by_source, bytes_before) = (BTreeMap::<_, Vec<LogRecord>>::new(), bytes);
             let mut last_number = None;
             for entry in entries {
-                let after = bytes + entry.line.text.len() + RECORD_BYTES;
-                let is_beyond_share = last_number.is_some() && after - bytes_before > share;
-                if is_beyond_share || (lines > 0 && after > max_bytes) {
+                let new_bytes = bytes + entry.line.text.len() + RECORD_BYTES;
+                let is_beyond_share = last_number.is_some() && new_bytes - bytes_before > share;
+                if is_beyond_share || (lines > 0 && new_bytes > max_bytes) {
                     break;
                 }
-                (lines, bytes, last_number) = (lines + 1, after, Some(entry.number));
+                (lines, bytes, last_number) = (lines + 1, new_bytes, Some(entry.number));
                 let source = (entry.source.replica.clone(), entry.source.host.clone());
                 by_source.entry(source).or_default().push(record(entry));
             }
-            next.extend(last_number.map(|number| (name.to_string(), number + 1)));
-            let resources =
-                by_source.into_iter().map(|((replica, host), records)| resource_logs_of(&name, replica, host, records));
+            next.extend(last_number.map(|number| (stream_id.to_string(), number + 1)));
+            let resources = by_source
+                .into_iter()
+                .map(|((replica, host), records)| resource_logs_of(&stream_id, replica, host, records));
             request.resource_logs.extend(resources);
         }
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -67,10 +68,15 @@ impl Batch {
 /// and rejects a line that is an hour older than the newest line with the same labels. `container.name` therefore
 /// includes the node. Otherwise, Loki would reject a returning node's backlog if the rescheduled replica has already
 /// sent newer lines.
-fn resource_logs_of(name: &LogStreamId, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
+fn resource_logs_of(
+    stream_id: &LogStreamId,
+    replica: String,
+    host: String,
+    log_records: Vec<LogRecord>,
+) -> ResourceLogs {
     let attributes = attributes([
-        ("service.namespace", name.deployment.to_string()),
-        ("service.name", name.service.to_string()),
+        ("service.namespace", stream_id.deployment.to_string()),
+        ("service.name", stream_id.service.to_string()),
         ("container.name", format!("{host}/{replica}")),
         ("service.instance.id", replica),
         ("host.name", host),
@@ -94,8 +100,8 @@ fn record(Entry { source, line, .. }: Entry) -> LogRecord {
 }
 
 fn attributes<const N: usize>(pairs: [(&str, String); N]) -> Vec<KeyValue> {
-    let known = pairs.into_iter().filter(|(_, value)| !value.is_empty());
-    known
+    let non_empty = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+    non_empty
         .map(|(key, value)| KeyValue { key: key.to_owned(), value: Some(text(value)), ..KeyValue::default() })
         .collect()
 }

@@ -8,13 +8,13 @@ use std::io;
 
 use jaco_types::LogStream;
 
-use super::{Content, Unread, pieces, wanted_entries};
+use super::{Content, Unread, matching_entries, pieces};
 use crate::query::Query;
 
 /// The line counts of one tail group in the chosen blocks.
 #[derive(Default)]
 struct Count {
-    all: u64,
+    total: u64,
     /// The lines that are later than any unread line.
     certain: u64,
     /// The other lines: for each block, their earliest timestamp and their count.
@@ -65,7 +65,7 @@ impl Tail {
         let Some((_, unread)) = self.unread.pop_last() else { return Ok(false) };
         let service = unread.log_stream.service.as_str();
         let group_of = |replica| query.tail_group(service, replica);
-        let present = match &unread.content {
+        let groups_in_block = match &unread.content {
             Content::Block(block) => {
                 block.header.sources.iter().filter_map(|source| group_of(&source.replica)).collect()
             }
@@ -75,7 +75,7 @@ impl Tail {
             },
             Content::Line(_) => query.tail_groups(service),
         };
-        let incomplete = present.into_iter().filter(|group| !self.is_full(group, unread.span.latest_ns));
+        let incomplete = groups_in_block.into_iter().filter(|group| !self.is_full(group, unread.span.latest_ns));
         let incomplete = BTreeSet::from_iter(incomplete.map(str::to_owned));
         if incomplete.is_empty() {
             return Ok(true);
@@ -84,7 +84,7 @@ impl Tail {
             Content::Part(part) => {
                 return pieces(&unread.log_stream, part, query).map(|pieces| self.add(pieces)).map(|()| true);
             }
-            Content::Block(block) => wanted_entries(block, query)?,
+            Content::Block(block) => matching_entries(block, query)?,
             Content::Line(line) => vec![line.clone()],
         };
         let mut found: BTreeMap<&String, (u64, u64)> = BTreeMap::new();
@@ -98,7 +98,7 @@ impl Tail {
         }
         for (group, (earliest_ns, lines)) in found {
             let count = self.counts.entry(group.clone()).or_default();
-            count.all += lines;
+            count.total += lines;
             count.uncertain.push((earliest_ns, lines));
         }
         if !entries.is_empty() {
@@ -109,7 +109,7 @@ impl Tail {
 
     /// Returns the chosen blocks, and the number of surplus lines in them for each group.
     pub(super) fn finish(self) -> (Vec<Unread>, BTreeMap<String, u64>) {
-        let surplus = self.counts.into_iter().map(|(group, count)| (group, count.all.saturating_sub(self.lines)));
+        let surplus = self.counts.into_iter().map(|(group, count)| (group, count.total.saturating_sub(self.lines)));
         (self.chosen, surplus.collect())
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn open(
             && read_options.since_ms.is_none_or(|since_ms| line.ts_ms >= since_ms)
         {
             let ts_ns = line.ts_ns.max(line.ts_ms.saturating_mul(1_000_000));
-            if query.wants(&Candidate {
+            if query.matches(&Candidate {
                 source: &source,
                 since_ns: ts_ns,
                 time_ns: ts_ns,

@@ -28,12 +28,12 @@ struct Origin {
 }
 
 /// A message, or the end of its stream.
-type Arrival = (Origin, Option<Result<v1::LogsResponse, UserError>>);
+type StreamEvent = (Origin, Option<Result<v1::LogsResponse, UserError>>);
 
 struct Follower {
     context: SearchContext,
-    streams: SelectAll<BoxStream<'static, Arrival>>,
-    open: BTreeSet<Origin>,
+    streams: SelectAll<BoxStream<'static, StreamEvent>>,
+    open_origins: BTreeSet<Origin>,
     /// The nodes without stored logs.
     engine_nodes: BTreeSet<NodeId>,
     /// The time just after each node's latest line. Reading from that node's Docker daemon resumes there.
@@ -46,14 +46,15 @@ struct Follower {
 
 /// Returns when the deployment is deleted and its containers are gone.
 pub(super) async fn send_new(context: SearchContext, warned_nodes: BTreeSet<NodeId>, client: &Client) {
-    let (streams, open, engine_nodes, received_until_ms, containers) = Default::default();
-    let mut follower = Follower { context, streams, open, engine_nodes, received_until_ms, containers, warned_nodes };
+    let (streams, open_origins, engine_nodes, received_until_ms, containers) = Default::default();
+    let mut follower =
+        Follower { context, streams, open_origins, engine_nodes, received_until_ms, containers, warned_nodes };
     let mut tick = interval(RECONNECT_INTERVAL);
     let mut was_deleted = false;
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            Some(arrival) = follower.streams.next() => follower.handle(arrival, client).await,
+            Some(stream_event) = follower.streams.next() => follower.handle(stream_event, client).await,
             _ = tick.tick() => {
                 // The last lines have had one interval to arrive.
                 if was_deleted {
@@ -74,12 +75,12 @@ fn is_deleted(view: &View, deployment: &str) -> bool {
 
 impl Follower {
     fn open_missing(&mut self, view: &View) {
-        let own = self.context.logs.parts().node;
-        for node in view.list::<Node>().filter(|node| node.id == own || !is_down(view, node.id)) {
+        let local_node = self.context.logs.parts().node;
+        for node in view.list::<Node>().filter(|node| node.id == local_node || !is_down(view, node.id)) {
             let origin = Origin { node: node.id, container: None };
             if self.engine_nodes.contains(&node.id) {
                 self.open_containers(view, node);
-            } else if !self.open.contains(&origin) {
+            } else if !self.open_origins.contains(&origin) {
                 let request = v1::NodeLogSearch { follow: true, ..self.context.request.clone() };
                 self.add(origin, self.context.query_node(node, request));
             }
@@ -92,8 +93,8 @@ impl Follower {
         for replica in self.context.replicas_on(view, node) {
             let Some(container) = &replica.container_id else { continue };
             let origin = Origin { node: node.id, container: Some(container.clone()) };
-            let may_print = matches!(replica.state, ReplicaState::Running | ReplicaState::Degraded);
-            if self.open.contains(&origin) || (self.containers.contains_key(container) && !may_print) {
+            let is_running = matches!(replica.state, ReplicaState::Running | ReplicaState::Degraded);
+            if self.open_origins.contains(&origin) || (self.containers.contains_key(container) && !is_running) {
                 continue;
             }
             let since_ms = *self.containers.entry(container.clone()).or_insert(from_ms);
@@ -105,14 +106,14 @@ impl Follower {
     }
 
     fn add(&mut self, origin: Origin, responses: ResponseStream<v1::LogsResponse>) {
-        self.open.insert(origin.clone());
-        let arrivals = responses.map(Some).chain(stream::iter([None]));
-        self.streams.push(arrivals.map(move |arrival| (origin.clone(), arrival)).boxed());
+        self.open_origins.insert(origin.clone());
+        let stream_events = responses.map(Some).chain(stream::iter([None]));
+        self.streams.push(stream_events.map(move |stream_event| (origin.clone(), stream_event)).boxed());
     }
 
-    async fn handle(&mut self, (origin, arrival): Arrival, client: &Client) {
-        match arrival.map(|result| result.map(|message| message.event)) {
-            None => drop(self.open.remove(&origin)),
+    async fn handle(&mut self, (origin, stream_event): StreamEvent, client: &Client) {
+        match stream_event.map(|result| result.map(|message| message.event)) {
+            None => drop(self.open_origins.remove(&origin)),
             Some(Ok(Some(Event::Lines(batch)))) => {
                 self.warned_nodes.remove(&origin.node);
                 let until_ms = batch.lines.last().map(|last| last.ts_ms.saturating_add(1));
@@ -121,10 +122,10 @@ impl Follower {
                     (None, Some(until_ms)) => drop(self.received_until_ms.insert(origin.node, until_ms)),
                     (_, None) => {}
                 }
-                let moved = batch.cursor.map(|cursor| cursor.next);
+                let new_positions = batch.cursor.map(|cursor| cursor.next);
                 let after = self.context.request.search.get_or_insert_default().after.get_or_insert_default();
-                after.next.extend(moved.iter().flatten().map(|(log_stream, next)| (log_stream.clone(), *next)));
-                client.send(batch.lines, moved).await;
+                after.next.extend(new_positions.iter().flatten().map(|(log_stream, next)| (log_stream.clone(), *next)));
+                client.send(batch.lines, new_positions).await;
             }
             Some(Ok(Some(Event::Line(_) | Event::Warning(_)) | None)) => {}
             Some(Err(error)) if origin.container.is_none() && has_no_stored_logs(&error) => {

@@ -61,7 +61,7 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
     let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
     let mut buffer = LineBuffer::default();
     let mut last = None;
-    let mut uncounted_ms = 0;
+    let mut latest_unnumbered_ms = 0;
     loop {
         for (feed_index, mut feed) in unsorted.drain(..) {
             if feed.lines.is_empty() {
@@ -76,8 +76,8 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
         let Some(line) = feed.lines.pop_front() else { continue };
         unsorted.push((feed_index, feed));
         if number == 0 {
-            uncounted_ms = uncounted_ms.max(line.ts_ms);
-        } else if is_copy_of_last(&mut last, (ts_ns, number, feed_index), &line) {
+            latest_unnumbered_ms = latest_unnumbered_ms.max(line.ts_ms);
+        } else if is_duplicate(&mut last, (ts_ns, number, feed_index), &line) {
             continue;
         }
         buffer.push(line);
@@ -89,17 +89,17 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
     while !buffer.lines.is_empty() {
         client.send(buffer.take_batch(), None).await;
     }
-    uncounted_ms
+    latest_unnumbered_ms
 }
 
 /// Returns whether a line duplicates the previous one, which happens if two nodes have a copy of it. `last` is the
 /// previous line's timestamp, sequence number, feed index and replica.
-fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
+fn is_duplicate(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
     let ((ts_ns, number, feed_index), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
-    let is_copy = (*ts_ns, *number) == (key.0, key.1) && *feed_index != key.2 && *replica == line.replica_id;
+    let is_same_line = (*ts_ns, *number) == (key.0, key.1) && *feed_index != key.2 && *replica == line.replica_id;
     (*ts_ns, *number, *feed_index) = key;
     replica.clone_from(&line.replica_id);
-    is_copy
+    is_same_line
 }
 
 /// The lines waiting to be sent.

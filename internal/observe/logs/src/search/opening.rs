@@ -18,7 +18,7 @@ use crate::shared_disk::Cursor;
 use crate::{ReadOptions, ResponseStream, is_down};
 
 #[derive(Default)]
-pub(super) struct Opened {
+pub(super) struct OpenedSearch {
     pub(super) feeds: Vec<Feed>,
     /// The cursor after all lines in the feeds.
     pub(super) cursor: Cursor,
@@ -28,7 +28,7 @@ pub(super) struct Opened {
     pub(super) warned_nodes: BTreeSet<NodeId>,
 }
 
-impl Opened {
+impl OpenedSearch {
     pub(super) fn has_stored_logs(&self) -> bool {
         self.origins().next().is_some()
     }
@@ -40,10 +40,10 @@ impl Opened {
 
 type FirstResponse = Result<(Cursor, ResponseStream<v1::LogsResponse>), UserError>;
 
-pub(super) async fn open(context: &SearchContext) -> Opened {
+pub(super) async fn open(context: &SearchContext) -> OpenedSearch {
     let view = context.logs.parts().store.view();
-    let own = context.logs.parts().node;
-    let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
+    let local_node = context.logs.parts().node;
+    let down = view.list::<Node>().filter(|node| node.id != local_node && is_down(&view, node.id));
     let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "the node is down".to_owned())));
     // Each node returns its copies of the missing nodes' lines, so all nodes are queried again whenever another one
     // turns out to be missing.
@@ -54,11 +54,11 @@ pub(super) async fn open(context: &SearchContext) -> Opened {
         if let Some(only) = context.only_node.filter(|only| nodes.iter().any(|node| node.id == *only)) {
             nodes.retain(|node| node.id == only);
         }
-        let mut firsts = Vec::new();
+        let mut first_responses = Vec::new();
         for node in &nodes {
-            firsts.push(first_response(context.query_node(node, request.clone())));
+            first_responses.push(first_response(context.query_node(node, request.clone())));
         }
-        let responses = Vec::from_iter(nodes.into_iter().zip(join_all(firsts).await));
+        let responses = Vec::from_iter(nodes.into_iter().zip(join_all(first_responses).await));
         let known = missing.len();
         for (node, response) in &responses {
             if let Some(error) = response.as_ref().err().filter(|error| !has_no_stored_logs(error)) {
@@ -71,7 +71,7 @@ pub(super) async fn open(context: &SearchContext) -> Opened {
             break responses;
         }
     };
-    let mut opened = Opened::default();
+    let mut opened = OpenedSearch::default();
     for (node, response) in responses {
         match response {
             Ok((cursor, responses)) => {
@@ -104,7 +104,7 @@ fn includes_removed(context: &SearchContext) -> bool {
     context.request.search.as_ref().is_some_and(|search| search.includes_removed)
 }
 
-fn read_engine(context: &SearchContext, view: &View, node: &Node, error: &UserError, opened: &mut Opened) {
+fn read_engine(context: &SearchContext, view: &View, node: &Node, error: &UserError, opened: &mut OpenedSearch) {
     let is_older = error.code == ErrorCode::VersionIncompatible;
     if !is_older || includes_removed(context) {
         let reason = if is_older { "the node runs a release that does not store logs" } else { &error.message };
@@ -128,7 +128,7 @@ fn warn_about_missing(
     node: &Node,
     reason: &str,
     is_another_missing: bool,
-    opened: &mut Opened,
+    opened: &mut OpenedSearch,
 ) {
     let has_copy = opened.origins().any(|origin| origin == node.id);
     let spans_replicas = context.request.replica_id.is_empty();

@@ -9,7 +9,7 @@ use jaco_state::{BoxFuture, Store};
 use jaco_types::{DeploymentRevision, ErrorCode, Node, ReplicaState, UserError};
 
 use super::scene::{MINUTE, Scene, summary};
-use crate::{DiskWatch, ProblemDetector, RecentResponses, Selection, Sources};
+use crate::{DiskForecaster, ProblemDetector, RecentResponses, Selection, Sources};
 
 const GIB: u64 = 1 << 30;
 
@@ -62,7 +62,7 @@ fn the_errors_of_a_service_without_replicas_are_expected() {
 fn only_a_steadily_growing_disk_is_forecast_to_fill_up() {
     let mut scene = Scene::new();
     let mut with = |hour: [f32; 12], six_hours: [f32; 12], free_gib: u64| {
-        let (mut watch, in_bytes) = (DiskWatch::default(), |gib: f32| gib * GIB as f32);
+        let (mut watch, in_bytes) = (DiskForecaster::default(), |gib: f32| gib * GIB as f32);
         watch.update_rates([&hour.map(in_bytes), &six_hours.map(in_bytes)]);
         watch.report("/data".into(), free_gib * GIB, 100 * GIB, 7);
         let disks = vec![watch.report("/data".into(), free_gib * GIB, 100 * GIB, 8)];
@@ -87,15 +87,15 @@ struct Others {
 }
 
 impl Sources for Others {
-    fn own_health(&self) -> v1::Vitals {
+    fn local_health(&self) -> v1::Vitals {
         v1::Vitals { disks: vec![Default::default()], ..Default::default() }
     }
 
-    fn health_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
+    fn fetch_health<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {
         self.queries.fetch_add(1, Relaxed);
         let log_export = Some(v1::vitals::ExportFailure::default());
         let responses = node.hostname.as_str() == "b" && !self.is_partitioned.load(Relaxed);
-        let response = responses.then(|| v1::Vitals { log_export, ..self.own_health() });
+        let response = responses.then(|| v1::Vitals { log_export, ..self.local_health() });
         Box::pin(std::future::ready(response.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "no response"))))
     }
 
@@ -114,7 +114,7 @@ async fn node_queries_are_cached_and_an_unresponsive_node_becomes_unseen() {
         format!(
             "{} | {}",
             summary(&findings.problems),
-            String::from_iter(findings.unseen.iter().map(|name| name.as_str()))
+            String::from_iter(findings.unobserved_nodes.iter().map(|name| name.as_str()))
         )
     };
     assert_eq!([detect().await, detect().await], ["log_export:b | c"; 2]);

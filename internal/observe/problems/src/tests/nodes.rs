@@ -86,7 +86,7 @@ fn selection_includes_root_causes_and_scoped_callers_see_no_node_details() {
     scene.set_state("c", NodeState::Down);
     scene.set_detail("a", "ports", "80 of blog is taken");
     let select = |deployment, is_limited| {
-        summary(&find(&scene.cluster.store.view(), &scene.facts, Selection { deployment, is_limited }))
+        summary(&find(&scene.cluster.store.view(), &scene.facts, Selection { deployment, is_scoped: is_limited }))
     };
     let of_shop = "!node_down:c, !replicas_missing:shop/db < node_down:c";
     assert_eq!(select(None, false), format!("{of_shop}, node_impaired:a"));

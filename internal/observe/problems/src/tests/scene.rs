@@ -8,13 +8,13 @@ use jaco_types::{
     ErrorCode, JobSpec, Node, NodeState, NodeStatus, ReplicaObserved, ReplicaState, ServiceSpec, StateChange, Stored,
 };
 
-use crate::{Facts, Problem, Selection, find};
+use crate::{DetectionInputs, Problem, Selection, find};
 
 pub(super) const MINUTE: u64 = 60_000;
 
 pub(super) struct Scene {
     pub(super) cluster: TestStore,
-    pub(super) facts: Facts,
+    pub(super) facts: DetectionInputs,
 }
 
 impl Scene {
@@ -25,7 +25,8 @@ impl Scene {
             "shop",
             [("web", service("web:1", 2)), ("db", service("db:1", 1)), ("dump", dump)],
         ));
-        let mut scene = Scene { facts: Facts { now_ms: cluster.clock.now_ms(), ..Facts::default() }, cluster };
+        let mut scene =
+            Scene { facts: DetectionInputs { now_ms: cluster.clock.now_ms(), ..DetectionInputs::default() }, cluster };
         scene.write(|transaction| {
             shop.put_into(transaction);
             transaction.put(route("shop.test", "shop", "web", 80));

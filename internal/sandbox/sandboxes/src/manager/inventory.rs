@@ -29,7 +29,7 @@ const MAX_CONCURRENT_FILLS: usize = 2;
 
 /// The lifecycle state of a container. Transitions only go from an earlier variant to a later one.
 #[derive(Debug, Clone)]
-pub(super) enum Purpose {
+pub(super) enum ContainerState {
     Pool(Template),
     /// An earlier run of the daemon started the container, and the view may be too old to include its record.
     Leftover,
@@ -40,16 +40,16 @@ pub(super) enum Purpose {
     Removal,
 }
 
-impl Purpose {
-    pub(super) fn offered_at(now: Duration) -> Purpose {
-        Purpose::Offered(now + OFFER_TTL)
+impl ContainerState {
+    pub(super) fn offered_at(now: Duration) -> ContainerState {
+        ContainerState::Offered(now + OFFER_TTL)
     }
 }
 
 #[derive(Debug)]
 pub(super) struct TrackedContainer {
     pub(super) info: SandboxInfo,
-    pub(super) purpose: Purpose,
+    pub(super) state: ContainerState,
     pub(super) connections: Arc<Semaphore>,
     /// Whether Docker is removing the container.
     pub(super) is_removing: bool,
@@ -73,11 +73,11 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    pub(super) fn add(&mut self, info: SandboxInfo, purpose: Purpose) {
+    pub(super) fn add(&mut self, info: SandboxInfo, state: ContainerState) {
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         self.tracked.insert(
             info.id.clone(),
-            TrackedContainer { info, purpose, connections, is_removing: false, has_had_record: false },
+            TrackedContainer { info, state, connections, is_removing: false, has_had_record: false },
         );
     }
 
@@ -90,38 +90,38 @@ impl Inventory {
         }
         for info in listed {
             if !self.tracked.contains_key(&info.id) && !self.starting.contains_key(&info.id) {
-                self.add(info, Purpose::Leftover);
+                self.add(info, ContainerState::Leftover);
             }
         }
         self.is_listed = true;
     }
 
     pub(super) fn leftovers(&mut self) -> impl Iterator<Item = &mut TrackedContainer> {
-        self.tracked.values_mut().filter(|tracked| matches!(tracked.purpose, Purpose::Leftover))
+        self.tracked.values_mut().filter(|tracked| matches!(tracked.state, ContainerState::Leftover))
     }
 
     /// Sets a short deadline for each leftover container's record. Call this once the view is current. The deadline
     /// covers a container that was offered just before the restart, whose record may still be in flight.
     pub(super) fn expire_leftovers(&mut self, now: Duration) {
-        self.leftovers().for_each(|tracked| tracked.purpose = Purpose::Offered(now + LEFTOVER_TTL));
+        self.leftovers().for_each(|tracked| tracked.state = ContainerState::Offered(now + LEFTOVER_TTL));
     }
 
     /// Reserves a UID for a new container.
-    pub(super) fn reservation(&mut self, id: SandboxId, template: Template) -> Result<SandboxSpec, UserError> {
+    pub(super) fn reserve_spec(&mut self, id: SandboxId, template: Template) -> Result<SandboxSpec, UserError> {
         let tracked = self.tracked.values().map(|tracked| tracked.info.user);
-        let taken = BTreeSet::from_iter(tracked.chain(self.starting.values().map(|reservation| reservation.user)));
+        let taken = BTreeSet::from_iter(tracked.chain(self.starting.values().map(|reserve_spec| reserve_spec.user)));
         let user = (FIRST_UID..FIRST_UID + MAX_CONTAINERS)
             .find(|user| !taken.contains(user))
             .ok_or(Unavailable::NodeLimitReached { limit: MAX_CONTAINERS })?;
-        let reservation = SandboxSpec { id: id.clone(), user, template };
-        self.starting.insert(id, reservation.clone());
-        Ok(reservation)
+        let reserve_spec = SandboxSpec { id: id.clone(), user, template };
+        self.starting.insert(id, reserve_spec.clone());
+        Ok(reserve_spec)
     }
 
     /// Permanently takes a container out of the pool.
     pub(super) fn take_warm(&mut self, template: &Template, now: Duration) -> Option<SandboxInfo> {
         let tracked = self.tracked.values_mut().find(|tracked| tracked.is_warm_for(template))?;
-        tracked.purpose = Purpose::offered_at(now);
+        tracked.state = ContainerState::offered_at(now);
         Some(tracked.info.clone())
     }
 
@@ -141,20 +141,21 @@ impl Inventory {
             if record.is_some() {
                 tracked.mark_recorded();
             }
-            let is_wanted = match &tracked.purpose {
-                Purpose::Pool(own) => {
-                    let vacancy =
-                        vacancies.iter_mut().find(|(template, left)| *left > 0 && template.is_interchangeable(own));
-                    vacancy.map(|(_, left)| *left -= 1).is_some()
+            let is_wanted = match &tracked.state {
+                ContainerState::Pool(pool_template) => {
+                    let vacancy = vacancies
+                        .iter_mut()
+                        .find(|(template, remaining)| *remaining > 0 && template.is_interchangeable(pool_template));
+                    vacancy.map(|(_, remaining)| *remaining -= 1).is_some()
                 }
-                Purpose::Leftover => true,
-                Purpose::Offered(until) => now < *until,
-                Purpose::Recorded => record.is_some_and(|record| record.is_live(now_ms)),
-                Purpose::Removal => false,
+                ContainerState::Leftover => true,
+                ContainerState::Offered(until) => now < *until,
+                ContainerState::Recorded => record.is_some_and(|record| record.is_live(now_ms)),
+                ContainerState::Removal => false,
             };
             let has_exited = tracked.info.address.is_none();
             if (has_exited || !is_wanted) && !tracked.is_removing {
-                (tracked.purpose, tracked.is_removing) = (Purpose::Removal, true);
+                (tracked.state, tracked.is_removing) = (ContainerState::Removal, true);
                 removals.push(tracked.info.clone());
             }
         }
@@ -162,10 +163,10 @@ impl Inventory {
     }
 
     /// Returns the templates that need work: an image pull, and a container start if the pool is not full.
-    pub(super) fn fills(&mut self, pooled: &[Template], now: Duration) -> Vec<Template> {
+    pub(super) fn pool_fills(&mut self, pooled: &[Template], now: Duration) -> Vec<Template> {
         self.prepared.retain(|prepared| pooled.iter().any(|template| template.has_same_service(prepared)));
         self.failures.retain(|_, (failed, ..)| pooled.iter().any(|template| template.is_interchangeable(failed)));
-        let mut fills = Vec::new();
+        let mut pool_fills = Vec::new();
         for template in pooled {
             let key = template.key();
             let failure = self.failures.get(&key);
@@ -179,10 +180,10 @@ impl Inventory {
                 if self.is_prepared(template) && failure.is_none() { missing.min(MAX_CONCURRENT_FILLS) } else { 1 };
             for _ in self.filling.iter().filter(|other| **other == key).count()..wanted {
                 self.filling.push(key.clone());
-                fills.push(template.clone());
+                pool_fills.push(template.clone());
             }
         }
-        fills
+        pool_fills
     }
 
     pub(super) fn is_prepared(&self, template: &Template) -> bool {
@@ -191,22 +192,23 @@ impl Inventory {
 
     /// Returns the records of sandboxes that should be running here, but whose container is gone.
     pub(super) fn lost<'a>(&self, view: &'a View, node: NodeId, now_ms: u64) -> Vec<&'a Sandbox> {
-        let runs = |id: &SandboxId| {
+        let is_running = |id: &SandboxId| {
             self.tracked.get(id).is_some_and(|tracked: &TrackedContainer| tracked.info.address.is_some())
         };
-        let is_lost = |record: &&Sandbox| self.is_listed && record.is_live(now_ms) && !runs(&record.id);
+        let is_lost = |record: &&Sandbox| self.is_listed && record.is_live(now_ms) && !is_running(&record.id);
         view.on_node::<Sandbox>(node).filter(is_lost).collect()
     }
 }
 
 impl TrackedContainer {
     pub(super) fn mark_recorded(&mut self) {
-        if matches!(self.purpose, Purpose::Leftover | Purpose::Offered(_)) {
-            (self.purpose, self.has_had_record) = (Purpose::Recorded, true);
+        if matches!(self.state, ContainerState::Leftover | ContainerState::Offered(_)) {
+            (self.state, self.has_had_record) = (ContainerState::Recorded, true);
         }
     }
 
     pub(super) fn is_warm_for(&self, template: &Template) -> bool {
-        self.info.address.is_some() && matches!(&self.purpose, Purpose::Pool(own) if own.is_interchangeable(template))
+        self.info.address.is_some()
+            && matches!(&self.state, ContainerState::Pool(pool_template) if pool_template.is_interchangeable(template))
     }
 }

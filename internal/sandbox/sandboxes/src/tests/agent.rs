@@ -53,7 +53,7 @@ async fn a_command_exits_with_all_its_output_while_its_child_keeps_running() {
     let home = rig.machine.containers()[&id].home.path().to_owned();
     std::fs::write(home.join("go"), "").unwrap();
     eventually("the child has printed and lived", async || home.join("lived").exists()).await;
-    assert_eq!(run(&rig, &id, Start { time_limit_ms: Some(1), ..shell("exec sleep 60") }).await.1, Exit::Signal(9));
+    assert_eq!(run(&rig, &id, Start { timeout_ms: Some(1), ..shell("exec sleep 60") }).await.1, Exit::Signal(9));
 }
 
 #[tokio::test]

@@ -171,7 +171,7 @@ async fn an_unresponsive_peer_times_out() {
     let rig = Rig::new();
     let (near, far) = tokio::io::duplex(1024);
     let accepted = rig.members().accept(far).await;
-    assert!(matches!(accepted, Err(AcceptError::Timeout { after }) if after == TIMEOUT));
+    assert!(matches!(accepted, Err(AcceptError::Timeout { timeout: after }) if after == TIMEOUT));
     drop(near);
     let (near, _far) = tokio::io::duplex(1024);
     let connected = rig.client(None).connect(near, ExpectedNode::Any).await;
@@ -194,7 +194,7 @@ async fn a_slowloris_client_times_out() {
     };
     tokio::select! {
         accepted = acceptor.accept(far) => {
-            assert!(matches!(accepted, Err(AcceptError::Timeout { after }) if after == TIMEOUT));
+            assert!(matches!(accepted, Err(AcceptError::Timeout { timeout: after }) if after == TIMEOUT));
         }
         () = drip => {}
     }

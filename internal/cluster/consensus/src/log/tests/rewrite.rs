@@ -9,7 +9,7 @@ use std::path::Path;
 use super::super::frame::{encode_frame, read_frame};
 use super::super::record::RecordKind;
 use super::super::recovery::{Recovered, recover};
-use super::super::rewrite::{Disk, clear, rewrite_range};
+use super::super::rewrite::{Disk, clear_torn_write, rewrite_range};
 use super::super::segment::{SEGMENT_HEADER, segment_path};
 use super::super::{FileLog, LogStorage};
 use super::{SEGMENT, append, entry, id, options};
@@ -94,7 +94,7 @@ fn read(directory: &Path, content: &[u8]) -> Recovered {
 fn the_unproven_tail_is_on_disk_after_it_was_written_again() {
     let directory = tempfile::tempdir().unwrap();
     let (cache, disk) = unsynced(directory.path());
-    let unproven = read(directory.path(), &cache).unproven;
+    let unproven = read(directory.path(), &cache).unconfirmed;
     let cached = Cached::new(cache.clone(), disk);
     // Another sync alone writes nothing.
     cached.sync().unwrap();
@@ -108,7 +108,7 @@ fn the_unproven_tail_is_on_disk_after_it_was_written_again() {
 fn a_crash_between_the_rewrite_and_its_sync_loses_no_acknowledged_data() {
     let directory = tempfile::tempdir().unwrap();
     let (cache, disk) = unsynced(directory.path());
-    let unproven = read(directory.path(), &cache).unproven;
+    let unproven = read(directory.path(), &cache).unconfirmed;
     for chosen in 0..64usize {
         let cached = Cached::new(cache.clone(), disk.clone());
         cached.fails.set(true);
@@ -142,7 +142,7 @@ fn the_unproven_end_of_a_sealed_segment_counts_until_the_next_one_has_a_record()
     drop(log);
     let incarnation = options(directory.path()).incarnation;
     let after = recover(directory.path(), incarnation).unwrap().unwrap();
-    assert_eq!(after.unproven.segment, after.active);
+    assert_eq!(after.unconfirmed.segment, after.active);
     // Syncing the seal record failed, so nothing was written to the next segment.
     let path = segment_path(directory.path(), after.active);
     let mut content = fs::read(&path).unwrap();
@@ -150,8 +150,8 @@ fn the_unproven_end_of_a_sealed_segment_counts_until_the_next_one_has_a_record()
     fs::write(&path, content).unwrap();
     let before = recover(directory.path(), incarnation).unwrap().unwrap();
     assert_eq!((before.active, before.tail), (after.active, SEGMENT_HEADER));
-    assert_eq!(before.unproven.segment, after.active - 1);
-    assert!(before.unproven.from < before.unproven.to, "{before:?}");
+    assert_eq!(before.unconfirmed.segment, after.active - 1);
+    assert!(before.unconfirmed.from < before.unconfirmed.to, "{before:?}");
 }
 
 #[test]
@@ -159,17 +159,17 @@ fn a_torn_write_is_found_again_until_its_clearing_was_synced() {
     let directory = tempfile::tempdir().unwrap();
     let (mut content, _) = unsynced(directory.path());
     // The first record is unreadable, and those after it are intact.
-    let first = read(directory.path(), &content).unproven.from as usize;
+    let first = read(directory.path(), &content).unconfirmed.from as usize;
     content[first] ^= 1;
-    let found = read(directory.path(), &content).torn.unwrap();
+    let found = read(directory.path(), &content).torn_tail.unwrap();
     let (offset, last) = (u64::from(found.offset), u64::from(found.offset) + found.bytes - 1);
     let cached = Cached::new(content.clone(), content);
     cached.fails.set(true);
-    clear(&cached, offset, last, SEGMENT).unwrap_err();
-    let after = read(directory.path(), &cached.cache.borrow()).torn.unwrap();
+    clear_torn_write(&cached, offset, last, SEGMENT).unwrap_err();
+    let after = read(directory.path(), &cached.cache.borrow()).torn_tail.unwrap();
     assert_eq!((after.offset, after.bytes), (found.offset, found.bytes), "the next start must see it");
     cached.fails.set(false);
-    clear(&cached, offset, last, SEGMENT).unwrap();
+    clear_torn_write(&cached, offset, last, SEGMENT).unwrap();
     assert_eq!(*cached.disk.borrow(), *cached.cache.borrow());
-    assert_eq!(read(directory.path(), &cached.disk.borrow()).torn, None);
+    assert_eq!(read(directory.path(), &cached.disk.borrow()).torn_tail, None);
 }

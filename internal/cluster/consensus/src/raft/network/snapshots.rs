@@ -12,7 +12,7 @@ use openraft::RPCTypes;
 use openraft::errors::{NetworkError, StreamingError};
 use openraft::raft::SnapshotResponse;
 
-use super::{Link, unexpected};
+use super::{Link, unexpected_response_error};
 use crate::log::Vote;
 use crate::raft::convert::vote_to_raft;
 use crate::raft::types::Types;
@@ -58,7 +58,9 @@ impl<R: Runtime> Link<R> {
                 in_flight.push_back(async move { sent.await.map(|reply| (end, reply)) });
             }
             // The receiver has all bytes but did not install the snapshot, so there is nothing left to send.
-            let Some(result) = in_flight.next().await else { return Err(NetworkError::new(&unexpected()).into()) };
+            let Some(result) = in_flight.next().await else {
+                return Err(NetworkError::new(&unexpected_response_error()).into());
+            };
             let (end, reply) = result?;
             if let Some(vote) = reply.installed {
                 return Ok(SnapshotResponse::new(vote_to_raft(vote)));
@@ -93,7 +95,7 @@ impl<R: Runtime> Link<R> {
         bytes: Vec<u8>,
     ) -> Result<ChunkReply, StreamingError<Types<R>>> {
         let last = offset + bytes.len() as u64 >= id.total;
-        let deadline = if last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
+        let timeout = if last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
         let chunk = SnapshotChunk {
             vote,
             id,
@@ -104,10 +106,10 @@ impl<R: Runtime> Link<R> {
             crc: crc32fast::hash(&bytes),
             bytes: bytes.into(),
         };
-        match self.call(PeerCall::Snapshot(chunk), deadline).await {
+        match self.call(PeerCall::Snapshot(chunk), timeout).await {
             Ok(PeerReply::Snapshot(reply)) => Ok(reply),
-            Ok(_other_kind) => Err(NetworkError::new(&unexpected()).into()),
-            Err(error) => Err(self.error(RPCTypes::InstallSnapshot, deadline, &error).into()),
+            Ok(_other_kind) => Err(NetworkError::new(&unexpected_response_error()).into()),
+            Err(error) => Err(self.error(RPCTypes::InstallSnapshot, timeout, &error).into()),
         }
     }
 }

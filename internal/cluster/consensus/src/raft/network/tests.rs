@@ -100,8 +100,8 @@ async fn a_node_is_reached_at_its_newest_address() {
     let old = crate::raft::types::RaftNode { address: "192.0.2.2:7001".to_owned() };
     let address = |link: Link<TokioRuntime>| link.target().address;
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.2:7001");
-    network.address_from_request(NodeId(2), "192.0.2.102:7001");
-    network.address_from_request(NodeId(2), "somewhere");
+    network.update_address_from_request(NodeId(2), "192.0.2.102:7001");
+    network.update_address_from_request(NodeId(2), "somewhere");
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.102:7001", "the membership has the old one still");
     let moved = crate::raft::types::RaftNode { address: "192.0.2.9:7001".to_owned() };
     assert_eq!(address(network.new_client(2, &moved).await), "192.0.2.9:7001");
@@ -124,7 +124,7 @@ impl StreamTransport for RespondingTransport {
             async move {
                 tokio::time::sleep(delay).await;
                 let reply = AppendReply { outcome: Some(Outcome::Flushed(Flushed { upto: None })) };
-                Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, answer: PeerReply::Append(reply) })
+                Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, reply: PeerReply::Append(reply) })
             }
         });
         Box::pin(responses.take_until(self.restarted.clone().notified_owned()))
@@ -156,7 +156,7 @@ async fn heartbeats_share_a_stream_until_the_node_restarts_or_moves() {
     }
     transport.restarted.notify_waiters();
     assert!(gets_response(&mut link).await);
-    link.network.address_from_request(NodeId(2), "192.0.2.9:7001");
+    link.network.update_address_from_request(NodeId(2), "192.0.2.9:7001");
     assert!(gets_response(&mut link).await);
     assert_eq!(*transport.opened.lock().unwrap(), ["192.0.2.2:7001", "192.0.2.2:7001", "192.0.2.9:7001"]);
 }

@@ -67,7 +67,7 @@ impl Forwarder {
     pub(super) async fn send(&self, target: &RaftTarget, proposal: ProposalRequest) -> ForwardResult {
         let (response, receiver) = oneshot::channel();
         if self.queue(target).send(Queued { proposal, response }).await.is_err() {
-            return Err(not_sent());
+            return Err(not_sent_error());
         }
         // No response means that the store has stopped.
         receiver.await.unwrap_or(Err(TransportError::TimedOut))
@@ -89,7 +89,7 @@ impl Forwarder {
 }
 
 /// Returns the error for a proposal that was still queued when the stream ended.
-fn not_sent() -> TransportError {
+fn not_sent_error() -> TransportError {
     TransportError::Unreachable { reason: "the stream to the node was closed".to_owned() }
 }
 
@@ -97,16 +97,16 @@ fn not_sent() -> TransportError {
 /// outcome.
 pub(in crate::replicated_store) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut new_streams: NewStreams) {
     let mut stopping = inner.stopping.subscribe();
-    let mut open = JoinSet::new();
+    let mut stream_tasks = JoinSet::new();
     loop {
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stopping| *stopping) => return,
             new_stream = new_streams.0.recv() => match new_stream {
-                Some(new_stream) => drop(open.spawn(serve(inner.clone(), new_stream))),
+                Some(new_stream) => drop(stream_tasks.spawn(serve(inner.clone(), new_stream))),
                 None => return,
             },
-            Some(_ended) = open.join_next() => {}
+            Some(_ended) = stream_tasks.join_next() => {}
         }
     }
 }
@@ -119,13 +119,13 @@ async fn serve<R: Runtime>(inner: Arc<Inner<R>>, NewStream { target, queue }: Ne
     let requests = stream::poll_fn(move |context| outgoing.poll_recv(context))
         .map(move |message| network.request(leader, PeerCall::Proposals(message)));
     // Only a failure to open the stream proves that the leader has received nothing.
-    let after_opening = |error| match error {
+    let map_stream_error = |error| match error {
         TransportError::Rejected(_) => error,
         TransportError::Unreachable { .. } | TransportError::TimedOut => TransportError::TimedOut,
     };
     let opening = inner.network.stream(target, Box::pin(requests));
-    let responses = opening.map_ok(|responses| responses.map_err(after_opening)).try_flatten_stream().boxed();
-    exchange(queue, messages, responses, || overdue(&inner, leader)).await;
+    let responses = opening.map_ok(|responses| responses.map_err(map_stream_error)).try_flatten_stream().boxed();
+    exchange(queue, messages, responses, || response_overdue(&inner, leader)).await;
 }
 
 /// Sends queued proposals and distributes their results, until a message fails or another stream replaces this one.
@@ -133,17 +133,17 @@ async fn exchange<F: Future<Output = ()>>(
     mut queue: mpsc::Receiver<Queued>,
     messages: mpsc::Sender<ProposalsRequest>,
     responses: impl Stream<Item = Result<PeerReply, TransportError>>,
-    overdue: impl Fn() -> F,
+    response_overdue: impl Fn() -> F,
 ) {
     let mut responses = std::pin::pin!(responses);
-    let unsent = loop {
+    let unsent_error = loop {
         let first = tokio::select! {
             biased;
             // Detect a broken stream while it is idle. If the next proposal were sent on that stream, its outcome would
             // be unknown.
             ended = responses.next() => break match ended {
                 Some(Err(rejected @ TransportError::Rejected(_))) => rejected,
-                Some(_) | None => not_sent(),
+                Some(_) | None => not_sent_error(),
             },
             first = queue.recv() => first,
         };
@@ -158,15 +158,15 @@ async fn exchange<F: Future<Output = ()>>(
         let response = tokio::select! {
             biased;
             response = responses.next() => response.unwrap_or(Err(TransportError::TimedOut)),
-            () = overdue() => Err(TransportError::TimedOut),
+            () = response_overdue() => Err(TransportError::TimedOut),
         };
         if deliver_results(response, callers).is_err() {
-            break not_sent();
+            break not_sent_error();
         }
     };
     queue.close();
     while let Some(queued) = queue.recv().await {
-        let _ = queued.response.send(Err(unsent.clone()));
+        let _ = queued.response.send(Err(unsent_error.clone()));
     }
 }
 
@@ -216,7 +216,7 @@ fn deliver_results(
 /// - The leader has a successor, which can determine a proposal's outcome from its request ID.
 /// - The leader is unresponsive.
 /// - All callers have reached their deadline.
-async fn overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
+async fn response_overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
     let since = Instant::now();
     loop {
         // Once a successor is known, the old leader has one more retry interval to respond.

@@ -40,7 +40,7 @@ pub(crate) struct Rotation {
 
 impl Rotation {
     /// Creates a node's rotation. Nodes with different IDs start with different peers.
-    pub(crate) fn of(node: NodeId) -> Self {
+    pub(crate) fn for_node(node: NodeId) -> Self {
         Rotation { position: node.0 as usize, passes_to_skip: 0 }
     }
 
@@ -74,7 +74,7 @@ mod tests {
 
     /// Returns the nodes that one node queries in each of this many passes.
     fn queried(nodes: usize, passes: usize) -> Vec<Vec<usize>> {
-        let mut rotation = Rotation::of(NodeId(7));
+        let mut rotation = Rotation::for_node(NodeId(7));
         let pass = |_| {
             let round = rotation.next_round(nodes);
             rotation.count_pass();

@@ -27,7 +27,7 @@ fn floor(sets: &[&[u64]], replies: &[(u64, bool)]) -> Option<Floor> {
         let machine = MachineInfo { is_put_back: *is_restored, ..MachineInfo::default() };
         (NodeId(*node), CheckReply { machine, ..state(id(3, 10 * node), sets) })
     };
-    Floor::of(OWN, &state(id(1, 5), &[&[1]]), &replies.iter().map(reply).collect(), &BTreeSet::new())
+    Floor::compute(OWN, &state(id(1, 5), &[&[1]]), &replies.iter().map(reply).collect(), &BTreeSet::new())
 }
 
 #[test]
@@ -71,14 +71,14 @@ fn the_only_voter_is_its_own_floor_and_excludes_a_learner_that_is_ahead() {
     };
     let replies = [(NodeId(2), learner(6)), (NodeId(3), learner(5))].into();
     assert_eq!(
-        Floor::of(OWN, &own, &replies, &BTreeSet::new()),
-        Some(Floor { term: 1, last: id(1, 5), ahead: [NodeId(2)].into() })
+        Floor::compute(OWN, &own, &replies, &BTreeSet::new()),
+        Some(Floor { term: 1, last: id(1, 5), learners_ahead: [NodeId(2)].into() })
     );
 }
 
 #[test]
 fn no_vote_and_no_entry_passes_below_the_floor() {
-    let floor = Floor { term: 4, last: id(3, 20), ahead: BTreeSet::new() };
+    let floor = Floor { term: 4, last: id(3, 20), learners_ahead: BTreeSet::new() };
     let vote = |term| Vote { term, node_id: 2, committed: false };
     let request = |term, last| VoteRequest { vote: vote(term), last: Some(last), transfer: false };
     let append = |term| PeerCall::Append(AppendRequest { vote: vote(term), ..AppendRequest::default() });

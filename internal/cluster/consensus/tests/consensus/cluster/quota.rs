@@ -39,7 +39,7 @@ async fn apply_with_id(
         spec: deployment_spec(name, [("web", service("image", replicas))]),
         jaco_yaml: String::new(),
         compose_yaml: "x".repeat(filler),
-        by: Requester::local(),
+        requester: Requester::local(),
         request_id,
         nodes_without_data: Default::default(),
     };

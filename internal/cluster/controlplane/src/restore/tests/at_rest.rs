@@ -9,7 +9,7 @@ use jaco_state::{Store, SystemClock, Transaction, View};
 use jaco_types::{ClusterMeta, DeploymentRevision, NodeId};
 
 use super::offline::open;
-use crate::backup::{BackupOrigin, Reader, read_backup, write_backup};
+use crate::backup::{BackupOrigin, ReaderVersion, read_backup, write_backup};
 use crate::encryption::Encryption;
 use crate::feature_level::ENCRYPTED_REVISIONS_LEVEL;
 use crate::key_rotation::plan_rotation;
@@ -78,7 +78,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         spec: jaco_testkit::deployment_spec("shop", [("web", service)]),
         jaco_yaml: format!("deployment: shop # {PLANTED}\n"),
         compose_yaml: format!("services: {{web: {{environment: {{A: {PLANTED}}}}}}}\n"),
-        by: jaco_types::Requester::unscoped("alice", jaco_types::Permissions::ALL),
+        requester: jaco_types::Requester::unscoped("alice", jaco_types::Permissions::ALL),
         request_id: None,
         nodes_without_data: Default::default(),
     };
@@ -107,7 +107,8 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
     }
 
     let backup =
-        read_backup(backup.as_slice(), Reader { version: "0.0.1", feature_level: ENCRYPTED_REVISIONS_LEVEL }).unwrap();
+        read_backup(backup.as_slice(), ReaderVersion { version: "0.0.1", feature_level: ENCRYPTED_REVISIONS_LEVEL })
+            .unwrap();
     let keys = decrypt_data_keys(&backup.machine.view(), &founded.recovery).unwrap();
     let encryption_key = EncryptionSecretKey::generate().unwrap();
     let new = NewIncarnation {

@@ -8,7 +8,7 @@ use jaco_types::{
 
 use crate::encryption::Encryption;
 use crate::restore::new_incarnation::{
-    FoundRepository, INDEX_GAP, NewIncarnation, Origin, begin_incarnation, decrypt_data_keys,
+    INDEX_GAP, NewIncarnation, Origin, SourceRepository, begin_incarnation, decrypt_data_keys,
 };
 use crate::testing::{Founded, NOW_MS, join_token, node_ids, node_with_keys, tokens};
 
@@ -72,7 +72,7 @@ fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
     restored_from(old, old_nodes_are_off, None)
 }
 
-fn restored_from(old: &Founded, old_nodes_are_off: bool, repository: Option<FoundRepository>) -> Restored {
+fn restored_from(old: &Founded, old_nodes_are_off: bool, repository: Option<SourceRepository>) -> Restored {
     let encryption_key = EncryptionSecretKey::generate().unwrap();
     let new = NewIncarnation {
         feature_level: jaco_consensus::FEATURE_LEVEL,
@@ -226,7 +226,7 @@ fn a_new_incarnation_resets_sequence_numbers_and_keeps_data_waiting() {
         feature_level: ClusterMeta::SEQUENCE_NUMBERS_LEVEL,
         ..old.view().cluster().unwrap().clone()
     });
-    let waiting = |id| NodeMark { data_waits: true, ..NodeMark::unmarked(NodeId(id)) };
+    let waiting = |id| NodeMark { data_waits: true, ..NodeMark::initial(NodeId(id)) };
     for id in 1..=3 {
         transaction.put(NodeMark {
             mark: SequenceNumber { count: 9, id },
@@ -257,7 +257,7 @@ fn a_recovery_on_a_node_restored_from_a_snapshot_keeps_its_data_waiting() {
     assert!(!is_restored_from_snapshot(&old));
     old.commit(
         Transaction::new("test")
-            .put(NodeMark { mark: SequenceNumber { count: 9, id: 1 }, ..NodeMark::unmarked(own) })
+            .put(NodeMark { mark: SequenceNumber { count: 9, id: 1 }, ..NodeMark::initial(own) })
             .clone(),
     );
     assert!(is_restored_from_snapshot(&old));
@@ -273,7 +273,7 @@ fn a_recovery_on_a_node_restored_from_a_snapshot_keeps_its_data_waiting() {
         repository: None,
     };
     let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.encryption()).unwrap().view();
-    assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::unmarked(own) }));
+    assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::initial(own) }));
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older
         .put(jaco_testkit::backup_settings("/backups"));
     old.commit(transaction);
     let (secrets, volumes) = ("{}".to_owned().into(), [copy(2).volume].into());
-    let found = FoundRepository { address: "/backups".into(), is_directory: true, secrets, volumes };
+    let found = SourceRepository { address: "/backups".into(), is_directory: true, secrets, volumes };
     let view = restored_from(&old, true, Some(found)).view;
     let marks = Vec::from_iter(view.list::<VolumeCopy>().map(|copy| (copy.node.0, copy.awaits_restore())));
     assert_eq!(marks, [(2, true), (9, false)]);

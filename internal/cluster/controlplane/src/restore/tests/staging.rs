@@ -2,7 +2,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::restore::Staging;
-use crate::restore::staging::Replaced;
+use crate::restore::staging::OldStatePolicy;
 use jaco_consensus::DataDirLock;
 
 fn write(path: &Path, content: &str) {
@@ -22,7 +22,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 /// Creates a data directory with an old state, and replaces it with a new one.
-fn replace_state(dir: &Path, lock: &DataDirLock, replaced: Replaced) {
+fn replace_state(dir: &Path, lock: &DataDirLock, replaced: OldStatePolicy) {
     write(&dir.join("node/id"), "old");
     write(&dir.join("raft/identity"), "old");
     let staging = Staging::begin(lock, replaced).unwrap();
@@ -34,8 +34,8 @@ fn replace_state(dir: &Path, lock: &DataDirLock, replaced: Replaced) {
 #[test]
 fn a_new_state_takes_the_place_of_the_old_one() {
     for (replaced, left) in [
-        (Replaced::Discard, vec!["lock", "node", "raft"]),
-        (Replaced::Keep, vec!["before-recover-1", "lock", "node", "raft"]),
+        (OldStatePolicy::Discard, vec!["lock", "node", "raft"]),
+        (OldStatePolicy::Keep, vec!["before-recover-1", "lock", "node", "raft"]),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let lock = DataDirLock::acquire(dir.path()).unwrap();
@@ -43,7 +43,7 @@ fn a_new_state_takes_the_place_of_the_old_one() {
         assert_eq!(names(dir.path()), left);
         assert_eq!(read(dir.path().join("node/id")), "new");
         assert_eq!(read(dir.path().join("raft/identity")), "new");
-        if replaced == Replaced::Keep {
+        if replaced == OldStatePolicy::Keep {
             assert_eq!(read(dir.path().join("before-recover-1/raft/identity")), "old");
             assert_eq!(read(dir.path().join("before-recover-1/node/id")), "old");
             replace_state(dir.path(), &lock, replaced);
@@ -56,7 +56,7 @@ fn a_new_state_takes_the_place_of_the_old_one() {
 fn existing_images_are_merged_with_the_restored_ones() {
     let dir = tempfile::tempdir().unwrap();
     let lock = DataDirLock::acquire(dir.path()).unwrap();
-    let staging = Staging::begin(&lock, Replaced::Discard).unwrap();
+    let staging = Staging::begin(&lock, OldStatePolicy::Discard).unwrap();
     for name in ["sha256/old", "sha256/both", "engine.json"] {
         write(&dir.path().join("images").join(name), "old");
     }
@@ -73,14 +73,14 @@ fn a_state_that_is_not_committed_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let lock = DataDirLock::acquire(dir.path()).unwrap();
     write(&dir.path().join("node/id"), "old");
-    let staging = Staging::begin(&lock, Replaced::Keep).unwrap();
+    let staging = Staging::begin(&lock, OldStatePolicy::Keep).unwrap();
     write(&staging.path().join("node/id"), "new");
     drop(staging);
     assert_eq!(names(dir.path()), ["lock", "node"]);
     // A process that died leaves an unfinished state. The next replacement removes it.
     write(&dir.path().join("new-life.part/node/id"), "half");
     assert!(!Staging::finish(&lock).unwrap());
-    drop(Staging::begin(&lock, Replaced::Discard).unwrap());
+    drop(Staging::begin(&lock, OldStatePolicy::Discard).unwrap());
     assert_eq!(names(dir.path()), ["lock", "node"]);
     assert_eq!(read(dir.path().join("node/id")), "old");
 }
@@ -88,12 +88,12 @@ fn a_state_that_is_not_committed_leaves_nothing() {
 /// Recreates every point at which the process can die: the first `moves` of the four renames are done.
 #[test]
 fn a_committed_replacement_is_completed_after_a_crash_at_any_point() {
-    for replaced in [Replaced::Keep, Replaced::Discard] {
+    for replaced in [OldStatePolicy::Keep, OldStatePolicy::Discard] {
         for moves in 0..=4 {
             let dir = tempfile::tempdir().unwrap();
             let lock = DataDirLock::acquire(dir.path()).unwrap();
             let committed = dir.path().join("new-life");
-            let aside = committed.join(if replaced == Replaced::Keep { "kept" } else { "discarded" });
+            let aside = committed.join(if replaced == OldStatePolicy::Keep { "kept" } else { "discarded" });
             for part in ["node/id", "raft/identity"] {
                 write(&dir.path().join(part), "old");
                 write(&committed.join(part), "new");
@@ -112,7 +112,7 @@ fn a_committed_replacement_is_completed_after_a_crash_at_any_point() {
             assert_eq!(read(dir.path().join("node/id")), "new", "{moves}");
             assert_eq!(read(dir.path().join("raft/identity")), "new", "{moves}");
             let kept = read(dir.path().join("before-recover-1/raft/identity"));
-            assert_eq!(kept, if replaced == Replaced::Keep { "old" } else { "" }, "{moves}");
+            assert_eq!(kept, if replaced == OldStatePolicy::Keep { "old" } else { "" }, "{moves}");
             assert!(!committed.exists());
             assert!(!Staging::finish(&lock).unwrap());
         }

@@ -3,10 +3,10 @@ use super::*;
 #[test]
 fn cpu_utilization_is_computed_between_two_samples() {
     let before = busy("cpu  100 0 100 700 100 0 0 0 50 0\ncpu0 1 2 3\n").unwrap();
-    assert_eq!(before, CpuTicks { busy: 200, all: 1_000 });
+    assert_eq!(before, CpuTicks { busy: 200, total_ticks: 1_000 });
     let after = busy("cpu  150 0 100 740 110 0 0 0 50 0\n").unwrap();
-    assert_eq!(share(before, after), 0.5);
-    assert_eq!(share(after, before), 0.0, "a counter that goes back is no load");
+    assert_eq!(utilization(before, after), 0.5);
+    assert_eq!(utilization(after, before), 0.0, "a counter that goes back is no load");
     for text in ["", "cpu", "cpu  ", "cpu  1 2", "cpu0 1 2 3 4 5", "intr 5"] {
         assert_eq!(busy(text), None, "{text:?}");
     }
@@ -59,9 +59,9 @@ fn network_traffic_is_what_leaves_and_enters_the_machine() {
         enp1s0:50 5 0 0 0 0 0 0 7 3 0 0 0 0 0 0\n\
         vethab12: 1000 5 0 0 0 0 0 0 200 3 0 0 0 0 0 0\n\
         jaco-0011aabb: 1 5 0 0 0 0 0 0 2 3 0 0 0 0 0 0\n";
-    assert_eq!(network(dev), (1050, 207));
+    assert_eq!(network_bytes(dev), (1050, 207));
     for text in ["", "eth0:", "eth0: 1 2 3", "eth0: x"] {
-        assert_eq!(network(text), (0, 0), "{text:?}");
+        assert_eq!(network_bytes(text), (0, 0), "{text:?}");
     }
     let counters = HostSampler::counters().unwrap();
     assert!(counters.busy > Duration::ZERO && counters.memory_bytes < counters.memory_total_bytes, "{counters:?}");

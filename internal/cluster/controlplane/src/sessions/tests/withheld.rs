@@ -31,7 +31,7 @@ async fn setup() -> (SessionTable, Arc<MemoryStore>, Wire) {
 async fn lease(table: &SessionTable, wire: &mut Wire, sequence: u64) -> u64 {
     wire.send_heartbeat(sequence, sequence - 1).await;
     assert_eq!(wire.received(), None, "it waits to be confirmed");
-    let waiting = std::mem::take(&mut table.state().waiting);
+    let waiting = std::mem::take(&mut table.state().pending);
     table.reply(waiting, Some(TERM));
     match wire.received() {
         Some(Response::Answer(reply)) => reply.lease_ms,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, ReplicaIndex, RevisionCounter, ServiceName};
 
-use super::{DataNodes, is_recorded, own_key};
+use super::{DataNodes, is_recorded, service_entry_key};
 use crate::data::data_mounts::data_mounts;
 use crate::service_plan::ServicePlan;
 
@@ -18,7 +18,7 @@ const MAX_ENTRIES: usize = 1024;
 fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32, NodeId)> + 'a {
     let current = plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy());
     current.filter_map(|replica| match replica.record.index {
-        ReplicaIndex::Index(number) => Some((number, replica.record.node)),
+        ReplicaIndex::Index(index) => Some((index, replica.record.node)),
         ReplicaIndex::Host(_) => None,
     })
 }
@@ -30,28 +30,29 @@ pub(crate) fn nodes_after(
     plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
 ) -> DataNodes {
     let counter = view.get::<RevisionCounter>(spec.name.as_str());
-    let before = &without_recorded(view, spec, counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default());
-    let entries_of = |key: &String| before.get(key).into_iter().flatten();
+    let previous = &without_recorded(view, spec, counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default());
+    let entries_of = |key: &String| previous.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
     let mut abandoned = BTreeSet::new();
     let mut capacity = MAX_ENTRIES;
     for (name, service) in &spec.services {
         let Some(plan) = plans.get(name) else { continue };
         for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
-            let is_stored = mount.recorded.is_none() || !view.records_volumes();
-            let common = mount.key;
+            let is_stored = mount.tracked.is_none() || !view.records_volumes();
+            let common_key = mount.key;
             let known = entries.len();
-            let own = own_key(&common, name);
-            for key in [&common, &own] {
-                let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));
-                abandoned.extend(left.map(|(number, _)| (key.clone(), *number)));
+            let service_key = service_entry_key(&common_key, name);
+            for key in [&common_key, &service_key] {
+                let abandoned_entries =
+                    entries_of(key).filter(|(index, node)| plan.abandoned_data.get(index) == Some(node));
+                abandoned.extend(abandoned_entries.map(|(index, _)| (key.clone(), *index)));
             }
             let max_replicas = if is_stored { capacity.saturating_sub(known) / 2 } else { usize::MAX };
-            for (number, node) in current_replicas(plan).take(max_replicas) {
-                entries.insert((own.clone(), number), node);
+            for (index, node) in current_replicas(plan).take(max_replicas) {
+                entries.insert((service_key.clone(), index), node);
                 // The common entry keeps its node as long as any replica writes there.
-                let entry = entries.entry((common.clone(), number)).or_insert(node);
-                if entries_of(&common).any(|known| known == (&number, &node)) {
+                let entry = entries.entry((common_key.clone(), index)).or_insert(node);
+                if entries_of(&common_key).any(|known| known == (&index, &node)) {
                     *entry = node;
                 }
             }
@@ -62,17 +63,17 @@ pub(crate) fn nodes_after(
         }
     }
     // Data without a replica uses the remaining capacity.
-    for (key, nodes) in before {
-        for (number, node) in nodes {
-            let pair = (key.clone(), *number);
+    for (key, nodes) in previous {
+        for (index, node) in nodes {
+            let pair = (key.clone(), *index);
             if entries.len() < capacity && !abandoned.contains(&pair) {
                 entries.entry(pair).or_insert(*node);
             }
         }
     }
     let mut nodes = DataNodes::new();
-    for ((key, number), node) in entries {
-        nodes.entry(key).or_default().insert(number, node);
+    for ((key, index), node) in entries {
+        nodes.entry(key).or_default().insert(index, node);
     }
     nodes
 }
@@ -82,7 +83,7 @@ pub(crate) fn nodes_after(
 fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
     for (name, service) in &spec.services {
         for mount in data_mounts(spec, service).filter(|mount| is_recorded(view, spec, mount)) {
-            nodes.remove(&own_key(&mount.key, name));
+            nodes.remove(&service_entry_key(&mount.key, name));
             nodes.remove(&mount.key);
         }
     }

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::data::data_nodes::{is_recorded, own_key};
+use crate::data::data_nodes::{is_recorded, service_entry_key};
 use crate::tests::{hosts, property_config, service, with_volume};
 
 /// The implementation from release 0.0.3.
@@ -23,17 +23,18 @@ fn reference(
     let mut found = Vec::new();
     for (copy, writer) in copies.iter().flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer))) {
         let whose = Ownership::of(view, spec, service, &mount.key, writer);
-        let is_of_replica =
-            |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (service, writer.number), copy);
+        let is_of_replica = |data: TrackedData<'_>| {
+            !data.has_placeholders() || data.is_copy(view, spec, (service, writer.number), copy)
+        };
         // A host path may move from another deployment together with its service. A reader follows only a current
         // writer; see below.
         let is_drawn = || {
             mount.is_written
-                && still_writing(view, writer, copy).is_none_or(follows_paths)
-                && spec.services.get(service).is_some_and(follows_paths)
+                && writing_service(view, writer, copy).is_none_or(is_bound_by_paths)
+                && spec.services.get(service).is_some_and(is_bound_by_paths)
         };
         let is_foreign_path = mount.path().is_some() && whose == Ownership::OtherDeployment;
-        let counts = mount.recorded.is_none_or(is_of_replica) && (!is_foreign_path || is_drawn());
+        let counts = mount.tracked.is_none_or(is_of_replica) && (!is_foreign_path || is_drawn());
         if counts {
             found.push((whose, copy.generation, writer.number, copy.node));
         }
@@ -41,7 +42,9 @@ fn reference(
     if let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str())
         && !is_recorded(view, spec, mount)
     {
-        for (whose, key) in [(Ownership::OtherService, &mount.key), (Ownership::Own, &own_key(&mount.key, service))] {
+        for (whose, key) in
+            [(Ownership::OtherService, &mount.key), (Ownership::Own, &service_entry_key(&mount.key, service))]
+        {
             found.extend(
                 counter.data_nodes.get(key).into_iter().flatten().map(|(number, node)| (whose, 0, *number, *node)),
             );
@@ -58,12 +61,12 @@ fn reference(
     let name = service;
     let service = spec.services.get(service);
     if let Some(path) = mount.path()
-        && service.is_some_and(follows_paths)
+        && service.is_some_and(is_bound_by_paths)
     {
         let foreign = foreign_writers(view, spec, (name, path));
         found.extend(foreign.map(|(writer, node)| (Ownership::OtherDeployment, 0, writer.number, node)));
     }
-    let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
+    let is_listed = |node| service.is_none_or(|service| is_in_hosts(view, service, node));
     found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));
     found.into_iter().map(|(whose, _, number, node)| (number, DataLocation { node, ownership: whose })).collect()
 }
@@ -163,13 +166,13 @@ proptest! {
         let mount = data_mounts(&shop, &shop.services[&name]).next().unwrap();
         let mut own = deployed(shop.clone());
         for (is_own, number, node) in entries {
-            let key = if is_own { own_key(&mount.key, &name) } else { mount.key.clone() };
+            let key = if is_own { service_entry_key(&mount.key, &name) } else { mount.key.clone() };
             own.counter.data_nodes.entry(key).or_default().insert(number, node);
         }
         cluster.write(|transaction| own.put_into(transaction)).unwrap();
         cluster.write(|transaction| deployed(spec("blog", source, &users[2..])).put_into(transaction)).unwrap();
         for Record { node, number, state, generation, is_written, writers } in records {
-            let unused = mount.recorded.unwrap().unused_copy(&cluster.view(), &shop, (&name, number), node);
+            let unused = mount.tracked.unwrap().unused_copy(&cluster.view(), &shop, (&name, number), node);
             let copy = VolumeCopy { state, generation, is_written, writers, ..unused };
             cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
         }

@@ -20,7 +20,7 @@ use crate::error::{ImageError, ImageViolation, ScopeViolation};
 use crate::intent::Lookups;
 
 /// The registry name under which Docker stores the cluster's own images.
-const OWN_REGISTRY: &str = "jaco.internal";
+const CLUSTER_REGISTRY: &str = "jaco.internal";
 /// Docker Hub's official images are public, even if the cluster has Docker Hub credentials.
 const OFFICIAL_IMAGES: &str = "docker.io/library/";
 
@@ -28,14 +28,17 @@ const OFFICIAL_IMAGES: &str = "docker.io/library/";
 /// registry credentials.
 ///
 /// Errors: `permission_denied`.
-pub fn authorize_image_names(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
-    let Some(scope) = ScopeCheck::of(view, spec, by)? else { return Ok(()) };
+pub fn authorize_image_names(view: &View, spec: &DeploymentSpec, requester: &Requester) -> Result<(), UserError> {
+    let Some(scope) = ScopeCheck::of(view, spec, requester)? else { return Ok(()) };
     for (name, service) in &spec.services {
         let image = &service.container.image;
-        if let Some(objection) = scope.objection(image) {
-            return Err(
-                ScopeViolation::Image { service: name.clone(), image: image.clone(), objection }.to_user_error(by)
-            );
+        if let Some(image_violation) = scope.image_violation(image) {
+            return Err(ScopeViolation::Image {
+                service: name.clone(),
+                image: image.clone(),
+                violation: image_violation,
+            }
+            .to_user_error(requester));
         }
     }
     Ok(())
@@ -48,21 +51,21 @@ pub fn authorize_image_names(view: &View, spec: &DeploymentSpec, by: &Requester)
 pub fn authorize_unpinned_images(
     view: &View,
     spec: &DeploymentSpec,
-    by: &Requester,
+    requester: &Requester,
     lookups: &Lookups,
 ) -> Result<(), UserError> {
-    let Some(scope) = ScopeCheck::of(view, spec, by)? else { return Ok(()) };
+    let Some(scope) = ScopeCheck::of(view, spec, requester)? else { return Ok(()) };
     for (name, service) in spec.services.iter().filter(|(_, service)| may_run_local_copy(service)) {
         let image = &service.container.image;
         if scope.has_local_copy(image) {
             continue;
         }
         return Err(match lookups.get(image) {
-            Some(Err(why)) => {
-                ImageError::LookupFailed { service: name.clone(), image: image.clone(), why: why.clone() }.into()
+            Some(Err(reason)) => {
+                ImageError::LookupFailed { service: name.clone(), image: image.clone(), reason: reason.clone() }.into()
             }
             Some(Ok(_)) | None => {
-                ScopeViolation::LocalCopy { service: name.clone(), image: image.clone() }.to_user_error(by)
+                ScopeViolation::LocalCopy { service: name.clone(), image: image.clone() }.to_user_error(requester)
             }
         });
     }
@@ -77,9 +80,9 @@ pub fn authorize_unpinned_images(
 pub fn forbidden_repositories(
     view: &View,
     spec: &DeploymentSpec,
-    by: &Requester,
+    requester: &Requester,
 ) -> Result<BTreeSet<String>, UserError> {
-    let Some(scope) = ScopeCheck::of(view, spec, by)? else { return Ok(BTreeSet::new()) };
+    let Some(scope) = ScopeCheck::of(view, spec, requester)? else { return Ok(BTreeSet::new()) };
     let is_private = |service: &&ServiceSpec| {
         let image = &service.container.image;
         service.image_source == ImageSource::Registry
@@ -102,7 +105,7 @@ pub fn forbidden_repositories(
 /// name them, so they appear in a spec only as the result of its build.
 fn may_run_local_copy(service: &ServiceSpec) -> bool {
     let image = &service.container.image;
-    digest_of(service).is_none() && service.pull_policy != PullPolicy::Always && host_of(image) != OWN_REGISTRY
+    digest_of(service).is_none() && service.pull_policy != PullPolicy::Always && host_of(image) != CLUSTER_REGISTRY
 }
 
 fn digest_of(service: &ServiceSpec) -> Option<&str> {
@@ -133,12 +136,12 @@ impl<'a> ScopeCheck<'a> {
     /// Returns the services of all stored revisions outside the scope.
     fn foreign_services(&self) -> impl Iterator<Item = &'a ServiceSpec> {
         let revisions = self.view.list::<DeploymentRevision>();
-        let foreign = revisions.filter(|revision| !self.by.deployments.allows(&revision.deployment));
+        let foreign = revisions.filter(|revision| !self.requester.deployments.allows(&revision.deployment));
         foreign.flat_map(|revision| revision.spec.services.values())
     }
 
     /// Returns the reason why the requester may not reference this image. A service that is built references no image.
-    fn objection(&self, image: &str) -> Option<ImageViolation> {
+    fn image_violation(&self, image: &str) -> Option<ImageViolation> {
         if image.is_empty() || self.granted_services().any(|service| service.container.image == image) {
             return None;
         }
@@ -149,16 +152,17 @@ impl<'a> ScopeCheck<'a> {
             return Some(ImageViolation::NoRepository);
         };
         let host = host_of(image);
-        if host == OWN_REGISTRY {
+        if host == CLUSTER_REGISTRY {
             return Some(ImageViolation::ReservedName);
         }
         // Docker may find an image by its digest under any name, and the image store always does.
         if let Some((_, digest)) = image.split_once('@') {
-            let has_it = |service: &ServiceSpec| {
+            let uses_digest = |service: &ServiceSpec| {
                 let has_no_registry = service.image_source == ImageSource::Cluster;
                 digest_of(service) == Some(digest) && (has_no_registry || !is_in_repository(service, &repository))
             };
-            if self.foreign_services().any(has_it) || self.view.list::<PushedImage>().any(|push| push.digest == digest)
+            if self.foreign_services().any(uses_digest)
+                || self.view.list::<PushedImage>().any(|push| push.digest == digest)
             {
                 return Some(ImageViolation::ForeignDigest);
             }

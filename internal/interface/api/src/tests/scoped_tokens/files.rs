@@ -51,7 +51,7 @@ async fn a_blob_must_be_uploaded_and_no_response_reveals_whether_the_node_has_it
         assert_eq!(write(&ci, 0, &CONTENT[..4]).await, Ok(4));
         assert_eq!(write(&ci, 0, &CONTENT[..4]).await, Ok(4), "a piece that is sent again");
 
-        assert_eq!(ci.lacking_blobs(list(), soon()).await.unwrap(), list());
+        assert_eq!(ci.missing_blobs(list(), soon()).await.unwrap(), list());
         assert_eq!(ci.replicate_blobs(list(), soon()).await.unwrap_err().code, ErrorCode::BlobMissing);
         for (target, found) in [
             ("/c:ro", File(blob())),
@@ -66,7 +66,7 @@ async fn a_blob_must_be_uploaded_and_no_response_reveals_whether_the_node_has_it
         }
 
         assert_eq!(write(&ci, 4, &CONTENT[4..]).await, Ok(7));
-        assert!(ci.lacking_blobs(list(), soon()).await.unwrap().blobs.is_empty());
+        assert!(ci.missing_blobs(list(), soon()).await.unwrap().blobs.is_empty());
         assert!(ci.replicate_blobs(list(), soon()).await.unwrap().done);
         ci.apply(mounting("shop", "/c", Seed(blob())), soon()).await.unwrap();
         server.shutdown().await;
@@ -79,7 +79,7 @@ async fn the_files_of_its_own_revisions_are_not_sent_again() {
     let request = mounting("shop", "/c:ro", v1::project_path::Found::File(blob()));
     write(&root, 0, CONTENT).await.unwrap();
     root.apply(request.clone(), soon()).await.unwrap();
-    assert!(ci.lacking_blobs(list(), soon()).await.unwrap().blobs.is_empty());
+    assert!(ci.missing_blobs(list(), soon()).await.unwrap().blobs.is_empty());
     ci.apply(request, soon()).await.unwrap();
     server.shutdown().await;
 }

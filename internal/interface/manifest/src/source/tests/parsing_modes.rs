@@ -8,7 +8,7 @@ fn both(mut case: Case, path: &str) -> [String; 2] {
     case.request.current_dir = Some("/home/me/shop".to_owned());
     case.request.project_name = Some("shop".to_owned());
     ParsingMode::ALL.map(|mode| {
-        case.request.reading = mode;
+        case.request.parsing_mode = mode;
         let project = match case.read() {
             Ok(project) => project,
             Err(problems) => return problems.join("\n"),

@@ -59,9 +59,9 @@ fn copied_data_ignores_jacoignore_but_excludes_nested_volumes() {
 #[test]
 fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
     let tracked = "mkdir d; seq 9 >d/page; git init -q; git add d";
-    let in_use = || Becomes::NotSent(IN_USE.to_owned());
+    let in_use = || Representation::NotSent(IN_USE.to_owned());
     for (change, expected) in [
-        ("", Becomes::SeededVolume),
+        ("", Representation::SeededVolume),
         ("echo 1 >d/upload", in_use()),
         ("echo 1 >d/small.db; echo '*.db' >.gitignore", in_use()),
         // The Git command fails.
@@ -69,7 +69,7 @@ fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
         ("rm -r .git", in_use()),
     ] {
         let result = scan_with_container("p/d", &format!("{tracked}; {change}"), &Choices::default());
-        assert_eq!(result.plan[0].becomes, expected, "{change}");
+        assert_eq!(result.plan[0].representation, expected, "{change}");
     }
 }
 
@@ -77,8 +77,8 @@ fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
 fn a_directory_is_in_use_if_a_child_or_a_parent_inside_the_project_is_mounted() {
     for (source, is_in_use) in [("p/d", true), ("p/d/part", true), ("p", true), ("p/data", false), ("", false)] {
         let result = scan_with_container(source, "mkdir d; touch d/x", &Choices::default());
-        let is_live =
-            result.paths["./d"] == Found::LiveData(format!("the directory looks like live data, because {IN_USE}"));
+        let is_live = result.paths["./d"]
+            == ScannedPath::LiveData(format!("the directory looks like live data, because {IN_USE}"));
         assert_eq!((is_live, result.blobs.is_empty()), (is_in_use, is_in_use), "{source}");
     }
 }
@@ -105,7 +105,7 @@ fn a_choice_must_be_unique_and_refer_to_a_writable_directory() {
 fn a_seed_is_merged_or_kept_only_by_that_choice() {
     let outcome = |choices: Choices| {
         let result = scanned("mkdir d; touch d/x", "./d:/d", &choices);
-        (result.merged.contains("./d"), matches!(result.paths["./d"], Found::KeptSeed(_)))
+        (result.merged.contains("./d"), matches!(result.paths["./d"], ScannedPath::KeptSeed(_)))
     };
     assert_eq!(outcome(Choices::default()), (false, false));
     assert_eq!(outcome(Choices { merge_files: only_d(), ..Choices::default() }), (true, false));
@@ -120,7 +120,7 @@ fn placeholders_and_a_few_ignored_files_do_not_make_a_directory_live_data() {
         "echo '*.db' >.gitignore; echo '!a.db' >d/.gitignore; seq 99 >d/a.db",
     ] {
         let line = planned(&format!("mkdir .git d; {script}"), "./d:/d", &Choices::default());
-        assert_eq!(line.becomes, Becomes::SeededVolume, "{script}");
+        assert_eq!(line.representation, Representation::SeededVolume, "{script}");
     }
 }
 

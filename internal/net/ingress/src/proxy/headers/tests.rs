@@ -1,7 +1,7 @@
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderMap, HeaderValue, TE, UPGRADE};
 use http::{Request, Version};
 
-use super::{clean_request, clean_response, host_of, is_plainly_framed, join_cookies, set_forwarded};
+use super::{clean_request, clean_response, has_supported_framing, host_of, join_cookies, set_forwarded};
 
 fn map(fields: &[(&'static str, &'static str)]) -> HeaderMap {
     let mut map = HeaderMap::new();
@@ -130,7 +130,7 @@ fn a_body_is_framed_by_its_length_or_by_chunks_alone() {
         (&[("transfer-encoding", "identity")], false),
         (&[("transfer-encoding", "")], false),
     ] {
-        assert_eq!(is_plainly_framed(&map(fields)), plainly, "{fields:?}");
+        assert_eq!(has_supported_framing(&map(fields)), plainly, "{fields:?}");
     }
 }
 

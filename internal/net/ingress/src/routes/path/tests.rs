@@ -64,7 +64,7 @@ fn target_keeps_its_query_and_both_interpretations_of_an_escaped_slash() {
         ("/%2Fadmin", "/%2Fadmin", Some("/admin")),
     ] {
         let target = Target::of(&sent.parse().unwrap()).unwrap();
-        assert_eq!(target.normal, normal, "{sent}");
+        assert_eq!(target.normalized, normal, "{sent}");
         assert_eq!(target.slashes_decoded.as_ref().map(|decoded| decoded.as_str()), slashes_decoded, "{sent}");
     }
     for hidden in ["/..%2f..", "/pub/..%2Fsecret", "/admin/x%2F%2e%2e%2F..%2Fpublic"] {

@@ -75,7 +75,7 @@ fn a_change_keeps_the_sections_of_other_deployments() {
     });
     written.unwrap();
     let view = cluster.store.view();
-    renderer.drop_outdated(&view, &Nodes::read(&view, NodeId(1), &Default::default()));
+    renderer.drop_outdated(&view, &NodeReachability::read(&view, NodeId(1), &Default::default()));
     assert_eq!(Vec::from_iter(renderer.sections.into_keys()), [deployment_name("shop-two")]);
 }
 

@@ -6,7 +6,7 @@ use jaco_testkit::{
     service_name,
 };
 use jaco_types::{
-    Endpoint, NetworkName, NodeId, NodeState, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved,
+    Endpoint, NetworkName, NodeId, NodeState, OutgoingContainer, PortRoute, Protocol, ReplicaDesired, ReplicaObserved,
     ReplicaState, Route, RouteSpec, VerificationState,
 };
 
@@ -89,7 +89,7 @@ fn the_outgoing_container_serves_until_its_replacement_runs() {
     let outgoing = |state| {
         table_of(|transaction| {
             let mut observed = observed(0, 2, state);
-            observed.outgoing = Some(Outgoing {
+            observed.outgoing = Some(OutgoingContainer {
                 generation: 1,
                 container_id: "old".to_owned(),
                 endpoints: vec![endpoint("aaa", "10.1.0.99")],

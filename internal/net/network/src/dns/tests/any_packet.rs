@@ -26,7 +26,7 @@ pub(super) fn respond_to_packet(packet: &[u8]) -> Option<Vec<u8>> {
     let mut zone = Zone::new(subnet, false);
     zone.add(Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, replicas }, []);
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
-    let table = NameTable { inside: vec![subnet], ..NameTable::default() };
+    let table = NameTable { cluster_ranges: vec![subnet], ..NameTable::default() };
     let answer = answer::from_table(&table, &client, &request, packet.len());
     request.reply(answer.map_or_else(|| Content::Other(answer::servfail()), |answer| answer.content))
 }

@@ -47,8 +47,13 @@ impl Scene {
             limits_connections: true,
         };
         let inside = vec!["10.244.0.0/16".parse().unwrap()];
-        let policy =
-            Policy { inside, mesh: "10.243.0.0/16".parse().unwrap(), dns_port: 653, sandboxes, ..Policy::default() };
+        let policy = Policy {
+            cluster_ranges: inside,
+            mesh: "10.243.0.0/16".parse().unwrap(),
+            dns_port: 653,
+            sandboxes,
+            ..Policy::default()
+        };
         let mut firewall = node.inside(Firewall::open).unwrap();
         firewall.apply(policy.clone()).unwrap();
         Some(Scene { sandbox, node, world, firewall, policy })

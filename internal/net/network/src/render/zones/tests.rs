@@ -2,7 +2,7 @@ use jaco_testkit::{delete_and_restore_each_record, deployment_spec};
 use jaco_types::NodeState;
 
 use super::*;
-use crate::local::Local;
+use crate::local::LocalState;
 use crate::render::render;
 use crate::testing::{TestCluster, scope, service};
 
@@ -19,7 +19,7 @@ fn two_deployments() -> TestCluster {
 fn update(zones: &mut Zones, view: &View) -> BTreeMap<NetworkScope, Arc<Zone>> {
     let cluster =
         jaco_types::ClusterMeta { ipam_pool: "10.244.0.0/16".parse().unwrap(), ..jaco_testkit::cluster_meta() };
-    render(view, &cluster, NodeId(1), 653, &Local::default(), zones);
+    render(view, &cluster, NodeId(1), 653, &LocalState::default(), zones);
     zones.iter().map(|(scope, zone)| (scope.clone(), Arc::clone(zone))).collect()
 }
 

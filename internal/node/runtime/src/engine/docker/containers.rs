@@ -21,7 +21,7 @@ impl DockerEngine {
         let docker = self.client().await?;
         let call = docker.inspect_container(container, None::<InspectContainerOptions>);
         let response = optional(self.with_timeout("inspect", SHORT_TIMEOUT, call).await)?;
-        Ok(response.inspect(|response| self.processes.detect_visibility(response)))
+        Ok(response.inspect(|response| self.processes.validate_pids(response)))
     }
 }
 
@@ -112,7 +112,7 @@ impl EngineContainers for DockerEngine {
                 self.with_timeout("remove", LONG_TIMEOUT, docker.remove_container(container, Some(options))).await,
             )?;
             // If the inspection failed, the volumes are unknown and none is removed.
-            let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
+            let volumes = found.map(|found| mounted_volumes::to_delete(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
                 match ignore_not_found(self.with_timeout("remove volume", LONG_TIMEOUT, call).await) {

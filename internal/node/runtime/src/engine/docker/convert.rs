@@ -96,8 +96,8 @@ pub(super) fn image_info(response: bollard::models::DistributionInspect) -> Resu
         reason: "missing digest".to_owned(),
     })?;
     // Attestations in an image index have the OS `unknown`.
-    let for_linux = response.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
-    let architectures = for_linux.filter_map(|platform| platform.architecture).filter(|name| is_word(name));
+    let linux_platforms = response.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
+    let architectures = linux_platforms.filter_map(|platform| platform.architecture).filter(|name| is_word(name));
     Ok(jaco_types::ImageInfo { digest, architectures: architectures.take(MAX_ARCHITECTURES).collect() })
 }
 
@@ -119,7 +119,7 @@ pub(super) fn container(response: ContainerInspectResponse) -> Result<Container,
     };
     let last_check = health.log.unwrap_or_default().pop().unwrap_or_default();
     let (mut resolv_conf, mounts): (Vec<_>, Vec<_>) =
-        response.mounts.into_iter().flatten().partition(is_our_resolv_conf);
+        response.mounts.into_iter().flatten().partition(is_managed_resolv_conf);
     let labels = config.labels.unwrap_or_default().into_iter().collect();
     Ok(Container {
         id,
@@ -143,8 +143,8 @@ pub(super) fn container(response: ContainerInspectResponse) -> Result<Container,
             .unwrap_or_default(),
         resolv_conf: resolv_conf.pop().and_then(|mount| mount.source),
         networks: addresses(response.network_settings),
-        shares: shares(response.host_config.as_ref()),
-        anonymous: mounted_volumes::anonymous(&mounts, response.host_config.as_ref()),
+        namespace_peers: namespace_peers(response.host_config.as_ref()),
+        anonymous_volumes: mounted_volumes::anonymous(&mounts, response.host_config.as_ref()),
         has_log: response.host_config.as_ref().and_then(|host| host.log_config.as_ref()?.typ.as_deref())
             != Some("none"),
         has_volumes_from: response
@@ -175,7 +175,7 @@ fn process_state(status: Option<ContainerStateStatusEnum>) -> ProcessState {
             | ContainerStateStatusEnum::STOPPING
             | ContainerStateStatusEnum::EMPTY,
         )
-        | None => ProcessState::Changing,
+        | None => ProcessState::Transitioning,
     }
 }
 
@@ -195,8 +195,8 @@ fn health_by_checks(health: &bollard::models::Health, settings: &HealthConfig, s
     }
     let start_period_ms = settings.start_period.unwrap_or(0).unsigned_abs() / 1_000_000;
     let needed = usize::try_from(retries).map_or(KEPT_CHECKS, |retries| retries.min(KEPT_CHECKS));
-    let is_start_over = start_period_ms == 0 || checks_since(started_at_ms + start_period_ms).count() >= needed;
-    if has_failed && is_start_over { Health::Unhealthy } else { Health::Starting }
+    let is_start_period_over = start_period_ms == 0 || checks_since(started_at_ms + start_period_ms).count() >= needed;
+    if has_failed && is_start_period_over { Health::Unhealthy } else { Health::Starting }
 }
 
 fn reported_health(status: Option<HealthStatusEnum>) -> Option<Health> {
@@ -213,18 +213,18 @@ fn addresses(settings: Option<NetworkSettings>) -> BTreeMap<String, Option<IpAdd
     networks
         .into_iter()
         .map(|(name, endpoint)| {
-            let fixed = endpoint.ipam_config.and_then(|config| config.ipv4_address);
-            (name, [endpoint.ip_address, fixed].into_iter().flatten().find_map(|address| address.parse().ok()))
+            let static_address = endpoint.ipam_config.and_then(|config| config.ipv4_address);
+            (name, [endpoint.ip_address, static_address].into_iter().flatten().find_map(|address| address.parse().ok()))
         })
         .collect()
 }
 
-fn is_our_resolv_conf(mount: &MountPoint) -> bool {
+fn is_managed_resolv_conf(mount: &MountPoint) -> bool {
     mount.destination.as_deref() == Some(RESOLV_CONF)
         && mount.source.as_ref().is_some_and(|source| source.ends_with(RESOLV_CONF_SUFFIX))
 }
 
-fn shares(host: Option<&HostConfig>) -> Vec<String> {
+fn namespace_peers(host: Option<&HostConfig>) -> Vec<String> {
     let Some(host) = host else { return Vec::new() };
     let mut ids: Vec<String> = [&host.network_mode, &host.pid_mode, &host.ipc_mode]
         .into_iter()
@@ -279,12 +279,12 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
     })?;
     let action = event.action.unwrap_or_default();
     let at_ms = event.time_nano.map(|nanos| nanos.unsigned_abs() / 1_000_000);
-    let memory_kill_ms = if action == "oom" { at_ms } else { None };
+    let oom_kill_ms = if action == "oom" { at_ms } else { None };
     let signal = (action == "kill").then(|| SentSignal {
         number: actor.attributes.unwrap_or_default().get("signal").and_then(|text| text.parse().ok()).unwrap_or(0),
         at_ms: at_ms.unwrap_or(u64::MAX),
     });
-    Ok(ContainerEvent { container, action, signal, oom_kill_ms: memory_kill_ms })
+    Ok(ContainerEvent { container, action, signal, oom_kill_ms })
 }
 
 /// Returns a container's usage counters, or `None` if it is not running. As in `docker stats`, memory excludes the

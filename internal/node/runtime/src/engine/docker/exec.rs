@@ -100,13 +100,13 @@ async fn attach(socket: &str, docker: &Docker, path: &str, body: &str) -> Result
 /// Sends a request over a new connection and reads the response head. Returns the connection and any further bytes that
 /// were already read.
 pub(super) async fn send(socket: &str, request: &str) -> Result<(UnixStream, BytesMut), EngineError> {
-    let lost =
+    let to_unreachable =
         |error: std::io::Error| EngineError::Unreachable { socket: socket.to_owned(), reason: error.to_string() };
-    let mut connection = UnixStream::connect(socket.trim_start_matches("unix://")).await.map_err(lost)?;
-    connection.write_all(request.as_bytes()).await.map_err(lost)?;
+    let mut connection = UnixStream::connect(socket.trim_start_matches("unix://")).await.map_err(to_unreachable)?;
+    connection.write_all(request.as_bytes()).await.map_err(to_unreachable)?;
     let mut read = BytesMut::new();
     loop {
-        let count = connection.read_buf(&mut read).await.map_err(lost)?;
+        let count = connection.read_buf(&mut read).await.map_err(to_unreachable)?;
         match parse_response(&read, count == 0 || read.len() > MAX_HEAD_BYTES) {
             Response::Partial => {}
             Response::Attached { head } => {
@@ -130,7 +130,7 @@ enum Response {
 }
 
 /// Parses the bytes of a response that were read so far. `at_eof` means that no more will arrive. Pure.
-fn parse_response(read: &[u8], ended: bool) -> Response {
+fn parse_response(read: &[u8], at_eof: bool) -> Response {
     let head = read.windows(4).position(|four| four == b"\r\n\r\n").map(|at| at + 4);
     let (head, body) = read.split_at(head.unwrap_or(read.len()));
     let head_text = String::from_utf8_lossy(head);
@@ -143,7 +143,7 @@ fn parse_response(read: &[u8], ended: bool) -> Response {
     match status {
         // Some Docker versions respond with 200 instead of 101 when they switch protocols.
         101 | 200 if is_complete => Response::Attached { head: head.len() },
-        _ if ended || (is_complete && length.is_some_and(|length| body.len() >= length)) => {
+        _ if at_eof || (is_complete && length.is_some_and(|length| body.len() >= length)) => {
             Response::Rejected { status, text: String::from_utf8_lossy(body).trim().to_owned() }
         }
         _ => Response::Partial,
@@ -204,14 +204,14 @@ fn take(
         buffer.advance(FRAME_HEADER_BYTES);
         *frame = (length > 0).then_some((stream, length as usize));
     }
-    let (stream, left) = frame.unwrap_or((OutputStream::Stdout, usize::MAX));
-    let chunk = buffer.split_to(buffer.len().min(left).min(CHUNK_BYTES)).freeze();
+    let (stream, remaining) = frame.unwrap_or((OutputStream::Stdout, usize::MAX));
+    let chunk = buffer.split_to(buffer.len().min(remaining).min(CHUNK_BYTES)).freeze();
     if chunk.is_empty() {
         return None;
     }
     if framed {
-        let left = left - chunk.len();
-        *frame = (left > 0).then_some((stream, left));
+        let remaining = remaining - chunk.len();
+        *frame = (remaining > 0).then_some((stream, remaining));
     }
     Some((stream, chunk))
 }

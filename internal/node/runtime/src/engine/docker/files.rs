@@ -13,7 +13,7 @@ use super::{DockerEngine, SHORT_TIMEOUT, convert, optional};
 use crate::engine::{Call, EngineError, EngineFiles};
 
 /// The directory bit in Go's file mode.
-const DIRECTORY: u32 = 1 << 31;
+const DIRECTORY_MODE_BIT: u32 = 1 << 31;
 
 impl EngineFiles for DockerEngine {
     fn is_directory<'a>(&'a self, container: &'a str, path: &'a str) -> Call<'a, bool> {
@@ -33,7 +33,7 @@ impl EngineFiles for DockerEngine {
                 Some(link) if !link.link_target.is_empty() => optional(stat(&link.link_target).await)?,
                 found => found,
             };
-            Ok(found.is_some_and(|found| found.file_mode & DIRECTORY != 0))
+            Ok(found.is_some_and(|found| found.file_mode & DIRECTORY_MODE_BIT != 0))
         })
     }
 

@@ -22,7 +22,7 @@ const MAX_CACHED_IMAGES: usize = 1024;
 /// The fields that the inspection does return.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Names {
+pub(super) struct PartialInspection {
     id: String,
     repo_tags: Option<Vec<String>>,
     repo_digests: Option<Vec<String>>,
@@ -38,8 +38,8 @@ pub(super) struct Settings {
 pub(super) type SettingsCache = Mutex<BTreeMap<String, Settings>>;
 
 impl DockerEngine {
-    pub(super) async fn describe_incomplete(&self, names: Names) -> Result<Image, EngineError> {
-        let Names { id, repo_tags, repo_digests } = names;
+    pub(super) async fn describe_incomplete(&self, inspection: PartialInspection) -> Result<Image, EngineError> {
+        let PartialInspection { id, repo_tags, repo_digests } = inspection;
         let mut cache = self.settings_cache.lock().await;
         let settings = match cache.get(&id) {
             Some(settings) => settings.clone(),

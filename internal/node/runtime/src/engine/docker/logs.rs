@@ -51,13 +51,13 @@ fn read(
         let (connection, buffer) =
             sent.map_err(|_| EngineError::Timeout { operation: "logs".to_owned(), seconds: SHORT_TIMEOUT.as_secs() })??;
         let connection = PacedSocket::new(connection);
-        let next = async |mut log: Log| Ok(log.next().await?.map(|chunk| (chunk, log)));
-        Ok::<_, EngineError>(stream::try_unfold(Log { connection, buffer, has_frames: None, socket }, next))
+        let next = async |mut log: LogReader| Ok(log.next().await?.map(|chunk| (chunk, log)));
+        Ok::<_, EngineError>(stream::try_unfold(LogReader { connection, buffer, has_frames: None, socket }, next))
     };
     stream::once(opened).try_flatten().boxed()
 }
 
-struct Log {
+struct LogReader {
     connection: PacedSocket,
     buffer: BytesMut,
     /// Whether the log is framed, which a TTY log is not. `None` before the first byte.
@@ -65,7 +65,7 @@ struct Log {
     socket: String,
 }
 
-impl Log {
+impl LogReader {
     async fn next(&mut self) -> Result<Option<OutputChunk>, EngineError> {
         loop {
             // A frame starts with its stream number, and an unframed message with the digits of a year.
@@ -76,10 +76,10 @@ impl Log {
                 self.connection.count_message(chunk.bytes.len());
                 return Ok(Some(chunk));
             }
-            let lost = |reason: String| EngineError::Unreachable { socket: self.socket.clone(), reason };
-            match self.connection.read(&mut self.buffer).await.map_err(|error| lost(error.to_string()))? {
+            let to_unreachable = |reason: String| EngineError::Unreachable { socket: self.socket.clone(), reason };
+            match self.connection.read(&mut self.buffer).await.map_err(|error| to_unreachable(error.to_string()))? {
                 0 if self.buffer.is_empty() => return Ok(None),
-                0 if has_frames => return Err(lost("the log stream was interrupted".to_owned())),
+                0 if has_frames => return Err(to_unreachable("the log stream was interrupted".to_owned())),
                 0 => {
                     return Ok(Some(OutputChunk { stream: OutputStream::Stdout, bytes: self.buffer.split().freeze() }));
                 }

@@ -9,19 +9,19 @@ use jaco_types::{is_random_name, label};
 
 use crate::anonymous_volumes::unmounted_volumes;
 
-fn is_marked(mount: &Mount) -> bool {
+fn has_anonymous_label(mount: &Mount) -> bool {
     let labels = mount.volume_options.as_ref().and_then(|options| options.labels.as_ref());
     labels.is_some_and(|labels| labels.contains_key(label::ANONYMOUS))
 }
 
 /// Returns the anonymous volumes that must be deleted explicitly with a container: those that it inherited or tracks,
 /// and with `include_created` also those that Docker created for it.
-pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTreeSet<String> {
+pub(super) fn to_delete(found: &ContainerInspectResponse, include_created: bool) -> BTreeSet<String> {
     let host = found.host_config.as_ref();
     let labels = found.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();
     let mut volumes: BTreeSet<String> = inherited(host).into_iter().collect();
     volumes.extend(unmounted_volumes(&labels.into_iter().collect()).into_values());
-    if all {
+    if include_created {
         volumes.extend(anonymous(found.mounts.as_deref().unwrap_or_default(), host).into_values());
     }
     volumes
@@ -30,15 +30,18 @@ pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTree
 /// Returns the volumes that a container inherited from its predecessor.
 fn inherited(host: Option<&HostConfig>) -> Vec<String> {
     let mounts = host.and_then(|host| host.mounts.as_deref()).unwrap_or_default();
-    mounts.iter().filter(|mount| is_marked(mount)).filter_map(|mount| mount.source.clone()).collect()
+    mounts.iter().filter(|mount| has_anonymous_label(mount)).filter_map(|mount| mount.source.clone()).collect()
 }
 
 /// Returns a container's anonymous volumes, by mount path. Excludes any volume that the compose file names, even if
 /// Docker generated that name.
 pub(super) fn anonymous(found: &[MountPoint], host: Option<&HostConfig>) -> BTreeMap<String, String> {
     let requested = host.and_then(|host| host.mounts.as_deref()).unwrap_or_default();
-    let named: BTreeSet<&String> =
-        requested.iter().filter(|mount| !is_marked(mount)).filter_map(|mount| mount.source.as_ref()).collect();
+    let named: BTreeSet<&String> = requested
+        .iter()
+        .filter(|mount| !has_anonymous_label(mount))
+        .filter_map(|mount| mount.source.as_ref())
+        .collect();
     let volumes = found.iter().filter(|mount| mount.typ.as_deref() == Some("volume"));
     volumes
         .filter_map(|mount| {

@@ -28,32 +28,32 @@ const MAX_COST_PER_MS: usize = 104 << 10;
 pub(super) struct PacedSocket {
     /// `None` if switching between the two modes failed.
     socket: Option<Socket>,
-    pace: Pace,
+    fill_rate: FillRate,
 }
 
 enum Socket {
     /// Registered with the reactor: every write by Docker wakes a thread, even while nothing reads.
-    Watched(UnixStream),
-    Unwatched(std::os::unix::net::UnixStream),
+    Registered(UnixStream),
+    Deregistered(std::os::unix::net::UnixStream),
 }
 
 impl PacedSocket {
     pub(super) fn new(socket: UnixStream) -> PacedSocket {
-        PacedSocket { socket: Some(Socket::Watched(socket)), pace: Pace::new(Instant::now()) }
+        PacedSocket { socket: Some(Socket::Registered(socket)), fill_rate: FillRate::new(Instant::now()) }
     }
 
     /// Counts one message. The caller reports each, because only it knows the message boundaries.
     pub(super) fn count_message(&mut self, bytes: usize) {
-        self.pace.count_message(bytes);
+        self.fill_rate.count_message(bytes);
     }
 
     /// Appends to the buffer and returns the number of bytes read, or 0 at EOF.
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         buffer.reserve(READ_BYTES);
         loop {
-            match self.socket_for_pace()? {
-                Socket::Watched(socket) => return socket.read_buf(buffer).await,
-                Socket::Unwatched(socket) => {
+            match self.socket_for_rate()? {
+                Socket::Registered(socket) => return socket.read_buf(buffer).await,
+                Socket::Deregistered(socket) => {
                     // Yield, because a socket that is never empty would starve other tasks.
                     tokio::task::coop::consume_budget().await;
                     match read_into(buffer, socket) {
@@ -65,11 +65,11 @@ impl PacedSocket {
         }
     }
 
-    fn socket_for_pace(&mut self) -> io::Result<&mut Socket> {
-        let pauses = self.pace.should_batch(Instant::now());
+    fn socket_for_rate(&mut self) -> io::Result<&mut Socket> {
+        let is_batching = self.fill_rate.should_batch(Instant::now());
         let socket = match self.socket.take().ok_or(ErrorKind::NotConnected)? {
-            Socket::Watched(socket) if pauses => Socket::Unwatched(socket.into_std()?),
-            Socket::Unwatched(socket) if !pauses => Socket::Watched(UnixStream::from_std(socket)?),
+            Socket::Registered(socket) if is_batching => Socket::Deregistered(socket.into_std()?),
+            Socket::Deregistered(socket) if !is_batching => Socket::Registered(UnixStream::from_std(socket)?),
             unchanged => unchanged,
         };
         Ok(self.socket.insert(socket))
@@ -84,16 +84,16 @@ fn read_into(buffer: &mut BytesMut, socket: &mut impl Read) -> io::Result<usize>
 }
 
 /// Measures how fast the socket fills. Pure.
-struct Pace {
+struct FillRate {
     period_start: Instant,
     cost: usize,
     /// The rate in the last complete period.
     cost_per_ms: usize,
 }
 
-impl Pace {
-    fn new(now: Instant) -> Pace {
-        Pace { period_start: now, cost: 0, cost_per_ms: 0 }
+impl FillRate {
+    fn new(now: Instant) -> FillRate {
+        FillRate { period_start: now, cost: 0, cost_per_ms: 0 }
     }
 
     fn count_message(&mut self, bytes: usize) {
@@ -103,7 +103,7 @@ impl Pace {
     fn should_batch(&mut self, now: Instant) -> bool {
         let elapsed = now.duration_since(self.period_start);
         if elapsed >= SAMPLE_PERIOD {
-            *self = Pace { period_start: now, cost: 0, cost_per_ms: self.cost / elapsed.as_millis() as usize };
+            *self = FillRate { period_start: now, cost: 0, cost_per_ms: self.cost / elapsed.as_millis() as usize };
         }
         (MIN_COST_PER_MS..=MAX_COST_PER_MS).contains(&self.cost_per_ms)
     }
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn only_a_flood_that_fits_the_socket_buffer_is_batched() {
         let mut now = Instant::now();
-        let mut pace = Pace::new(now);
+        let mut fill_rate = FillRate::new(now);
         let periods = [
             (20, 100, false),
             (1000, 100, true),
@@ -127,10 +127,10 @@ mod tests {
             (120, 16_000, false),
             (50, 16_000, true),
         ];
-        for (messages, bytes, pauses) in periods {
-            (0..messages).for_each(|_| pace.count_message(bytes));
+        for (messages, bytes, is_batching) in periods {
+            (0..messages).for_each(|_| fill_rate.count_message(bytes));
             now += SAMPLE_PERIOD;
-            assert_eq!(pace.should_batch(now), pauses, "{messages} of {bytes} bytes");
+            assert_eq!(fill_rate.should_batch(now), is_batching, "{messages} of {bytes} bytes");
         }
     }
 
@@ -142,7 +142,7 @@ mod tests {
         sleep(SAMPLE_PERIOD).await;
         for (silence, is_watched) in [(SAMPLE_PERIOD / 2, false), (SAMPLE_PERIOD * 2, true)] {
             assert!(tokio::time::timeout(silence, socket.read(&mut buffer)).await.is_err());
-            assert_eq!(matches!(socket.socket, Some(Socket::Watched(_))), is_watched);
+            assert_eq!(matches!(socket.socket, Some(Socket::Registered(_))), is_watched);
             let (read, written) = tokio::join!(socket.read(&mut buffer), engine.write_all(b"bc"));
             assert_eq!((read.unwrap(), written.unwrap()), (2, ()));
         }

@@ -13,7 +13,7 @@ use rustix::process::{Pid, test_kill_process};
 pub(super) struct Processes {
     /// Whether Docker's PIDs are valid in this process. In another PID namespace they are not, and only Docker's status
     /// is available.
-    are_visible: AtomicBool,
+    pids_are_valid: AtomicBool,
 }
 
 fn main_process(container: &ContainerInspectResponse) -> Option<Pid> {
@@ -23,21 +23,21 @@ fn main_process(container: &ContainerInspectResponse) -> Option<Pid> {
 
 impl Processes {
     /// Marks PIDs as valid once a process that Docker reports is found in its container's cgroup.
-    pub(super) fn detect_visibility(&self, container: &ContainerInspectResponse) {
-        if self.are_visible.load(Ordering::Relaxed) {
+    pub(super) fn validate_pids(&self, container: &ContainerInspectResponse) {
+        if self.pids_are_valid.load(Ordering::Relaxed) {
             return;
         }
         let Some((process, id)) = main_process(container).zip(container.id.as_deref()) else { return };
-        let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.as_raw_pid())).unwrap_or_default();
-        if !id.is_empty() && groups.contains(id) {
-            self.are_visible.store(true, Ordering::Relaxed);
+        let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.as_raw_pid())).unwrap_or_default();
+        if !id.is_empty() && cgroups.contains(id) {
+            self.pids_are_valid.store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether Docker reports the container as running, and the kernel does not contradict it.
     pub(super) fn is_alive(&self, container: &ContainerInspectResponse) -> bool {
         let is_running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
-        let is_gone = self.are_visible.load(Ordering::Relaxed)
+        let is_gone = self.pids_are_valid.load(Ordering::Relaxed)
             && main_process(container).is_some_and(|process| test_kill_process(process) == Err(Errno::SRCH));
         is_running && !is_gone
     }
@@ -58,11 +58,11 @@ mod tests {
     fn the_kernel_overrules_the_engine_only_where_their_process_ids_agree() {
         // This PID exceeds the kernel's maximum.
         let (processes, exited) = (Processes::default(), running("c0ffee", 5_000_000));
-        processes.detect_visibility(&running("of-another-namespace", std::process::id()));
+        processes.validate_pids(&running("of-another-namespace", std::process::id()));
         assert!(processes.is_alive(&exited));
         // Every cgroup path contains a slash.
         let own = running("/", std::process::id());
-        processes.detect_visibility(&own);
+        processes.validate_pids(&own);
         assert_eq!((processes.is_alive(&own), processes.is_alive(&exited)), (true, false));
     }
 }

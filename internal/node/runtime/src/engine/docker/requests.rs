@@ -89,9 +89,9 @@ fn networking(networks: BTreeMap<String, Endpoint>) -> NetworkingConfig {
 }
 
 pub(super) fn endpoint(Endpoint { aliases, address }: Endpoint) -> EndpointSettings {
-    let fixed =
+    let static_ipam =
         address.map(|address| EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..Default::default() });
-    EndpointSettings { ipam_config: fixed, aliases: list(aliases), ..Default::default() }
+    EndpointSettings { ipam_config: static_ipam, aliases: list(aliases), ..Default::default() }
 }
 
 fn host_config(host: HostSettings) -> HostConfig {
@@ -173,7 +173,7 @@ fn with_privileges(config: HostConfig, privileges: Privileges) -> HostConfig {
         cap_drop,
         group_add,
         security_opt,
-        unmasks_system_paths: opens_system_paths,
+        unmasks_system_paths,
         devices,
         device_cgroup_rules,
         device_requests,
@@ -185,8 +185,8 @@ fn with_privileges(config: HostConfig, privileges: Privileges) -> HostConfig {
         group_add: list(group_add),
         security_opt: list(security_opt),
         // Docker masks its default paths unless the request provides other lists.
-        masked_paths: opens_system_paths.then(Vec::new),
-        readonly_paths: opens_system_paths.then(Vec::new),
+        masked_paths: unmasks_system_paths.then(Vec::new),
+        readonly_paths: unmasks_system_paths.then(Vec::new),
         devices: list(devices.into_iter().map(device).collect()),
         device_cgroup_rules: list(device_cgroup_rules),
         device_requests: list(device_requests.into_iter().map(device_request).collect()),

@@ -57,7 +57,7 @@ impl EngineVolumes for DockerEngine {
         })
     }
 
-    fn containers_on<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>> {
+    fn containers_mounting<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>> {
         Box::pin(async move {
             let filters = HashMap::from([("volume", vec![volume])]);
             let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
@@ -75,12 +75,13 @@ impl EngineVolumes for DockerEngine {
             let containers = self
                 .with_timeout("list containers", SHORT_TIMEOUT, self.client().await?.list_containers(Some(options)))
                 .await?;
-            let counts = |found: &ContainerSummary| {
+            let is_unmanaged_volume_user = |found: &ContainerSummary| {
                 let is_managed =
                     found.labels.as_ref().is_some_and(|labels| labels.contains_key(jaco_types::label::CLUSTER_ID));
                 !is_managed && found.mounts.iter().flatten().any(|mount| mount.name.is_some())
             };
-            let from_containers = containers.into_iter().filter(counts).filter_map(|found| found.labels?.remove(label));
+            let from_containers =
+                containers.into_iter().filter(is_unmanaged_volume_user).filter_map(|found| found.labels?.remove(label));
             let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
             let found = self
                 .with_timeout("list volumes", SHORT_TIMEOUT, self.client().await?.list_volumes(Some(options)))

@@ -19,8 +19,8 @@ impl EngineCommands for FakeEngine {
             }
             let name = found.name.clone();
             state.calls.push(format!("exec {name} {}", command.command.join(" ")));
-            state.next += 1;
-            let id = format!("exec-{}", state.next);
+            state.next_id += 1;
+            let id = format!("exec-{}", state.next_id);
             let program = command.command.first().map(String::as_str).unwrap_or_default();
             let argument = command.command.get(1).and_then(|code| code.parse().ok());
             let (input, echoed) = tokio::io::duplex(ECHO_BYTES);

@@ -28,11 +28,11 @@ impl State {
         let mut anonymous: BTreeMap<String, String> = BTreeMap::new();
         let mounts = host.file_systems.mounts.unwrap_or_default();
         let declared = self.image_volumes.get(&image).into_iter().flatten().cloned();
-        let unnamed = mounts.iter().filter(|mount| mount.source == MountSource::Anonymous);
-        for target in unnamed.map(|mount| mount.target.clone()).chain(declared) {
+        let anonymous_mounts = mounts.iter().filter(|mount| mount.source == MountSource::Anonymous);
+        for target in anonymous_mounts.map(|mount| mount.target.clone()).chain(declared) {
             if mounts.iter().all(|mount| mount.source.name().is_none() || mount.target != target) {
-                self.next += 1;
-                anonymous.insert(target, format!("{:064x}", self.next));
+                self.next_id += 1;
+                anonymous.insert(target, format!("{:064x}", self.next_id));
             }
         }
         for mount in mounts {
@@ -55,11 +55,11 @@ impl State {
             let (labels, mountpoint, options) = Default::default();
             self.volumes.entry(name.clone()).or_insert(Volume { name: name.clone(), labels, mountpoint, options });
         }
-        self.next += 1;
-        let id = format!("{:064x}", self.next);
-        let joined = body.networks.unwrap_or_default();
+        self.next_id += 1;
+        let id = format!("{:064x}", self.next_id);
+        let endpoints = body.networks.unwrap_or_default();
         let labels = body.labels;
-        let left_volumes = anonymous_volumes::unmounted_volumes(&labels);
+        let unmounted_volumes = anonymous_volumes::unmounted_volumes(&labels);
         let container = Container {
             id: id.clone(),
             name: name.to_owned(),
@@ -78,17 +78,17 @@ impl State {
             stop_grace: body
                 .stop_grace
                 .map(|grace| Duration::from_secs(grace.as_secs() + u64::from(grace.subsec_nanos() > 0))),
-            networks: joined.into_iter().map(|(name, endpoint)| (name, endpoint.address.map(IpAddr::V4))).collect(),
+            networks: endpoints.into_iter().map(|(name, endpoint)| (name, endpoint.address.map(IpAddr::V4))).collect(),
             network_namespace: String::new(),
             resolv_conf: None,
-            shares: [host.network.mode, host.namespaces.pid_mode, host.namespaces.ipc_mode]
+            namespace_peers: [host.network.mode, host.namespaces.pid_mode, host.namespaces.ipc_mode]
                 .into_iter()
                 .flatten()
                 .filter_map(|mode| mode.strip_prefix("container:").map(str::to_owned))
                 .collect(),
             sources,
-            anonymous,
-            unmounted_volumes: left_volumes,
+            anonymous_volumes: anonymous,
+            unmounted_volumes,
             has_volumes_from: !volumes_from.is_empty(),
             has_log: true,
             tty: body.tty.unwrap_or_default(),
@@ -109,7 +109,7 @@ impl EngineContainers for FakeEngine {
         platform: Option<&'a str>,
         body: NewContainer,
     ) -> Call<'a, String> {
-        if self.state().missing_platform.as_deref().is_some_and(|lacking| platform == Some(lacking)) {
+        if self.state().missing_platform.as_deref().is_some_and(|missing_platform| platform == Some(missing_platform)) {
             let message = "image was found but does not match the specified platform".to_owned();
             return ready(Err(EngineError::NotFound { message }));
         }
@@ -122,16 +122,16 @@ impl EngineContainers for FakeEngine {
 
     fn start<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
         async move {
-            let (waits, takes) = {
+            let (start_delay, delay) = {
                 let state = self.state();
                 (state.start_delay, state.start_response_delay)
             };
-            if !waits.is_zero() {
-                tokio::time::sleep(waits).await;
+            if !start_delay.is_zero() {
+                tokio::time::sleep(start_delay).await;
             }
             let started = self.respond(|state, now| {
                 let health = state.health_at_start;
-                let address = state.next;
+                let address = state.next_id;
                 let found = state.find(container)?;
                 found.state = ProcessState::Running;
                 found.started_at_ms = Some(now.max(found.started_at_ms.unwrap_or_default() + 1));
@@ -148,8 +148,8 @@ impl EngineContainers for FakeEngine {
             if started.is_ok() {
                 self.send_event(container, "start");
             }
-            if !takes.is_zero() {
-                tokio::time::sleep(takes).await;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             started
         }
@@ -158,9 +158,9 @@ impl EngineContainers for FakeEngine {
 
     fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> Call<'a, ()> {
         async move {
-            let takes = self.state().stop_delay;
-            if !takes.is_zero() {
-                tokio::time::sleep(takes).await;
+            let delay = self.state().stop_delay;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             let stopped = self.respond(|state, now| {
                 let Ok(found) = state.find(container) else { return Ok(()) };
@@ -218,13 +218,13 @@ impl EngineContainers for FakeEngine {
             let Ok(found) = state.find(container) else { return Ok(()) };
             let id = found.id.clone();
             let name = found.name.clone();
-            let mut ended: BTreeSet<String> = found.kept_volumes().into_values().cloned().collect();
+            let mut orphaned: BTreeSet<String> = found.kept_volumes().into_values().cloned().collect();
             state.containers.remove(&id);
             let is_in_use = |volume: &String| {
-                state.containers.values().any(|other| other.anonymous_data().any(|own| own == volume))
+                state.containers.values().any(|other| other.anonymous_data().any(|mounted| mounted == volume))
             };
-            ended.retain(|volume| !kept_volumes.contains(volume) && !is_in_use(volume));
-            state.volumes.retain(|volume, _| !ended.contains(volume));
+            orphaned.retain(|volume| !kept_volumes.contains(volume) && !is_in_use(volume));
+            state.volumes.retain(|volume, _| !orphaned.contains(volume));
             state.calls.push(format!("remove {name}"));
             Ok(())
         });
@@ -251,11 +251,11 @@ impl EngineContainers for FakeEngine {
             }
             found => Ok(found),
         });
-        let takes = self.state().exited_inspection_delay;
+        let delay = self.state().exited_inspection_delay;
         let has_exited = matches!(&response, Ok(Some(found)) if found.state == ProcessState::Exited);
         async move {
-            if has_exited && !takes.is_zero() {
-                tokio::time::sleep(takes).await;
+            if has_exited && !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             response
         }
@@ -264,7 +264,7 @@ impl EngineContainers for FakeEngine {
 
     fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool> {
         ready(self.respond(|state, _| {
-            let has_exited = state.exited_unnoticed.iter().any(|ended| ended == container);
+            let has_exited = state.exited_unnoticed.iter().any(|orphaned| orphaned == container);
             Ok(!has_exited && state.find(container).is_ok_and(|found| found.is_up()))
         }))
     }

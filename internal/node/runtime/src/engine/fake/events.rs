@@ -14,7 +14,7 @@ impl EngineEvents for FakeEngine {
         value: &'a str,
         _since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>> {
-        let ours = move |event: &ContainerEvent| {
+        let matches_label = move |event: &ContainerEvent| {
             // A removed container has no labels, so every subscriber receives its events.
             self.state().containers.get(&event.container).is_none_or(|container| container.label(label) == value)
         };
@@ -22,7 +22,7 @@ impl EngineEvents for FakeEngine {
             loop {
                 match (ended, receiver.recv().await) {
                     (true, _) | (_, Err(broadcast::error::RecvError::Closed)) => return None,
-                    (false, Ok(Some(event))) if ours(&event) => return Some((Ok(event), (receiver, false))),
+                    (false, Ok(Some(event))) if matches_label(&event) => return Some((Ok(event), (receiver, false))),
                     (false, Ok(Some(_)) | Err(broadcast::error::RecvError::Lagged(_))) => {}
                     (false, Ok(None)) => return Some((Err(unreachable_error()), (receiver, true))),
                 }

@@ -44,8 +44,8 @@ impl EngineNetworks for FakeEngine {
 
     fn networks<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Network>> {
         ready(self.respond(|state, _| {
-            let ours = |network: &&Network| network.labels.get(label).is_some_and(|found| found == value);
-            Ok(state.networks.values().filter(ours).cloned().collect())
+            let has_label = |network: &&Network| network.labels.get(label).is_some_and(|found| found == value);
+            Ok(state.networks.values().filter(has_label).cloned().collect())
         }))
     }
 

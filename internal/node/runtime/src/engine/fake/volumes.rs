@@ -32,16 +32,16 @@ impl EngineVolumes for FakeEngine {
     fn remove_volume(&self, name: &str) -> Call<'_, ()> {
         let mut state = self.state();
         // Ignore helper containers, because a real one is removed when it exits.
-        let mut others =
+        let mut non_helpers =
             state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
-        if others.any(|container| mounts(container, name)) {
+        if non_helpers.any(|container| mounts(container, name)) {
             return Box::pin(async { Err(EngineError::Conflict { message: "volume is in use".to_owned() }) });
         }
         state.volumes.remove(name);
         Box::pin(async { Ok(()) })
     }
 
-    fn containers_on(&self, volume: &str) -> Call<'_, Vec<String>> {
+    fn containers_mounting(&self, volume: &str) -> Call<'_, Vec<String>> {
         let state = self.state();
         let mounting = state.containers.values().filter(|container| mounts(container, volume));
         let found = mounting.map(|container| container.id.clone()).collect();

@@ -2,7 +2,7 @@
 
 use jaco_types::REPEATED_DETAIL;
 
-use super::{ClosedPort, ImageState, Memory, Problem, Run};
+use super::{ClosedPort, ContainerRun, ImageState, Problem, ReplicaMemory};
 use crate::engine::Container;
 use crate::now::Now;
 use crate::plan::{Step, backoff};
@@ -13,7 +13,7 @@ const PORT_RETRY_DELAY_MS: u64 = 500;
 /// A single failure may be a transient registry error.
 const MAX_FAILED_STEPS: u32 = 3;
 
-impl Memory {
+impl ReplicaMemory {
     /// Records that a step has started.
     pub fn step_started(&mut self, step: &Step, now: Now) {
         match step {
@@ -22,10 +22,10 @@ impl Memory {
                 self.withdrawing.insert(container.clone(), now.mono_ms);
             }
             Step::Halt { container, .. } | Step::Fence { container, .. } => {
-                self.halted.insert(container.clone());
+                self.expected_stops.insert(container.clone());
             }
             Step::Start { container, .. } => {
-                self.halted.remove(container);
+                self.expected_stops.remove(container);
                 self.retry_at = None;
             }
             Step::Create | Step::Rename { .. } | Step::Examine { .. } | Step::Retire { .. } => {}
@@ -58,16 +58,16 @@ impl Memory {
     /// running until the check passes.
     pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
         if let Step::Examine { run, .. } = step {
-            let earlier = self.closed.take().filter(|closed| closed.run == *run);
+            let earlier = self.closed_port.take().filter(|closed| closed.run == *run);
             let since_ms = earlier.map_or(now.mono_ms, |closed| closed.since_ms);
-            self.closed = Some(ClosedPort { run: run.clone(), port, since_ms });
+            self.closed_port = Some(ClosedPort { run: run.clone(), port, since_ms });
             self.retry_at = Some(now.mono_ms + PORT_RETRY_DELAY_MS);
         }
     }
 
     /// Returns the route's port on which this container does not accept connections yet.
     pub(in crate::plan) fn closed_port(&self, container: &Container) -> Option<&ClosedPort> {
-        self.closed.as_ref().filter(|closed| closed.run == Run::of(container))
+        self.closed_port.as_ref().filter(|closed| closed.run == ContainerRun::of(container))
     }
 
     /// Records a failed pull.
@@ -82,14 +82,14 @@ impl Memory {
         self.problem = None;
         // A container may exit before its start call returns. Keep the backoff for that exit.
         if !matches!(step, Step::Start { .. }) || self.retry_at.is_none() {
-            self.attempt_now();
+            self.clear_backoff();
         }
         match step {
             Step::Pull => {
                 self.image = ImageState::Ready;
                 self.failed_steps = 0;
             }
-            Step::Start { container, again } => {
+            Step::Start { container, has_run_before: again } => {
                 self.withdrawing.remove(container);
                 // Users read restarts as a sign of trouble, so a volume backup, restore or move does not count.
                 let is_restart = *again && !self.is_stopped_for_lock;
@@ -97,8 +97,8 @@ impl Memory {
                 self.restart_count = self.restart_count.saturating_add(u32::from(is_restart));
             }
             Step::Examine { run, .. } => {
-                self.passed = Some(run.clone());
-                self.closed = None;
+                self.verified_run = Some(run.clone());
+                self.closed_port = None;
             }
             Step::Create
             | Step::Rename { .. }

@@ -54,7 +54,7 @@ fn an_old_container_that_cannot_be_removed_is_reported_only_while_it_runs() {
     sim.memory().step_failed(Problem { state: ReplicaState::Pending, code, message, details: BTreeMap::new() }, now);
     for (state, is_reported) in [(ProcessState::Running, true), (ProcessState::Dead, false)] {
         sim.containers.get_mut(&old).unwrap().state = state;
-        sim.advance(2 * SUSTAINED_MS);
+        sim.advance(2 * STABLE_UPTIME_MS);
         let seen = sim.with_world(|world| observe(world, &id())).unwrap();
         assert_eq!(seen.details.contains_key(jaco_types::OLD_CONTAINER_DETAIL), is_reported, "{state:?}");
     }

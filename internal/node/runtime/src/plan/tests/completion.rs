@@ -74,6 +74,6 @@ fn a_replica_that_has_completed_does_not_show_an_earlier_run_as_its_last() {
     for (exit_code, shows_failure) in [(3, true), (0, false)] {
         sim.exit(exit_code);
         sim.settle();
-        assert_eq!(sim.memory().mishaps.last_ending.is_some(), shows_failure);
+        assert_eq!(sim.memory().failure_history.last_ending.is_some(), shows_failure);
     }
 }

@@ -16,12 +16,12 @@ fn exclusive(lease_ms: u64) -> Sim {
 
 fn renew_lease(sim: &mut Sim, lease_ms: u64) {
     let until = Duration::from_millis(sim.now.mono_ms + lease_ms);
-    sim.lease = Some(Lease { until, stop_within: Duration::from_secs(10) });
+    sim.lease = Some(Lease { expires_at: until, stop_within: Duration::from_secs(10) });
 }
 
 /// Advances the clock to this many milliseconds after the lease expires.
 fn expire_lease(sim: &mut Sim, ms: u64) {
-    let end = u64::try_from(sim.lease.unwrap().until.as_millis()).unwrap();
+    let end = u64::try_from(sim.lease.unwrap().expires_at.as_millis()).unwrap();
     sim.advance(end + ms - sim.now.mono_ms);
 }
 

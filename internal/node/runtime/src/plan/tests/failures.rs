@@ -221,5 +221,5 @@ fn a_replica_being_removed_keeps_its_oom_kills_across_a_daemon_restart() {
     sim.wanted = None;
     sim.memory.clear();
     sim.with_world(|_| ());
-    assert_eq!(sim.memory.entry(id()).or_default().mishaps.memory_kills_ms, [5_000]);
+    assert_eq!(sim.memory.entry(id()).or_default().failure_history.memory_kills_ms, [5_000]);
 }

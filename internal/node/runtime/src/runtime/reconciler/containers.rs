@@ -7,12 +7,12 @@ use futures_util::StreamExt;
 use jaco_types::{ClusterMeta, label};
 use tokio::time::Instant;
 
-use super::{Done, EngineUpdate, RETRY_DELAY_MS, Reconciler};
+use super::{EngineUpdate, RETRY_DELAY_MS, Reconciler, TaskResult};
 use crate::act::Inspection;
 use crate::engine::{ApiVersion, EngineError, ProcessState};
 use crate::labels::replica_of;
 use crate::now::Now;
-use crate::plan::{Records, is_serving, owner_of};
+use crate::plan::{NodeRecords, is_serving, owner_of};
 use crate::progress::count;
 use crate::runtime::Shared;
 
@@ -40,12 +40,12 @@ pub(super) struct EngineUp {
     /// Why the last full listing failed.
     pub(super) list_failure: Option<String>,
     /// Whether the containers were watched continuously since the last plan.
-    pub(super) watched: bool,
+    pub(super) was_watched: bool,
 }
 
 impl EngineUp {
     fn new(api: ApiVersion) -> Self {
-        EngineUp { api, listed: false, has_unreadable: false, list_failure: None, watched: false }
+        EngineUp { api, listed: false, has_unreadable: false, list_failure: None, was_watched: false }
     }
 }
 
@@ -119,15 +119,15 @@ impl Reconciler {
 
     /// Inspects a container, or queues another inspection if one is in progress.
     pub(super) fn inspect(&mut self, id: String) {
-        if let Some(again) = self.inspecting.get_mut(&id) {
-            *again = true;
+        if let Some(is_queued) = self.inspecting.get_mut(&id) {
+            *is_queued = true;
             return;
         }
         self.inspecting.insert(id.clone(), false);
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(async move {
             let result = shared.runner.inspect(&id).await;
-            Done::Inspected { id, result: Box::new(result) }
+            TaskResult::Inspected { id, result: Box::new(result) }
         });
     }
 
@@ -142,7 +142,7 @@ impl Reconciler {
         self.listing.begin();
         self.listed_reconnections = reconnections;
         let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
-        self.tasks.spawn(async move { Done::Listed(list(&shared, &cluster_id).await) });
+        self.tasks.spawn(async move { TaskResult::Listed(list(&shared, &cluster_id).await) });
     }
 
     pub(super) fn listing_finished(&mut self, result: Result<Listing, EngineError>, now: Now) {
@@ -204,7 +204,7 @@ impl Reconciler {
 
     /// Updates the known container from an inspection, unless a later inspection was already applied.
     pub(super) fn apply_inspection(&mut self, inspection: Inspection, now: Now) {
-        if self.inspected.get(&inspection.id).is_some_and(|known| *known > inspection.sequence) {
+        if self.inspected.get(&inspection.id).is_some_and(|applied| *applied > inspection.sequence) {
             return;
         }
         let Some(mut container) = inspection.found else {
@@ -216,7 +216,7 @@ impl Reconciler {
                 && let Some(memory) = replica_of(&removed).and_then(|id| self.memory.get_mut(&id))
             {
                 memory.withdrawing.remove(&removed.id);
-                memory.halted.remove(&removed.id);
+                memory.expected_stops.remove(&removed.id);
             }
             return;
         };
@@ -229,7 +229,9 @@ impl Reconciler {
             self.sync_probe(&view, &mut container, now);
             // Treat a frozen container as running. Its requests are only delayed briefly, but would fail if it were
             // removed from routing.
-            if container.state == ProcessState::Paused && self.shared.frozen.has(&container.id, inspection.sequence) {
+            if container.state == ProcessState::Paused
+                && self.shared.frozen.was_frozen(&container.id, inspection.sequence)
+            {
                 container.state = ProcessState::Running;
             }
             let health_at = match container.last_health_at_ms {
@@ -247,11 +249,11 @@ impl Reconciler {
 
     fn record_oom_kill(&mut self, container: &str, at_ms: u64) {
         let view = self.shared.store.view();
-        let records = Records::read(&view, self.shared.node);
+        let records = NodeRecords::read(&view, self.shared.node);
         let Some(container) = self.containers.get(container) else { return };
         // Record the OOM kill for both the replica and its `.old` record, because the replica may reuse the container.
         for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
-            self.memory.entry(id).and_modify(|memory| memory.mishaps.record_oom_kill(at_ms));
+            self.memory.entry(id).and_modify(|memory| memory.failure_history.record_oom_kill(at_ms));
         }
     }
 }

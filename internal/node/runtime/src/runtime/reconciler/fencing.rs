@@ -32,9 +32,9 @@ pub(super) struct GuardState {
     /// Whether the guard accepted the last orders.
     guarded: bool,
     /// The monotonic time of the first orders that the guard did not accept.
-    missing_since: Option<u64>,
+    failing_since: Option<u64>,
     /// Why the guard is unavailable. Set only once it has been missing for longer than it needs to start.
-    missing: Option<String>,
+    error: Option<String>,
     failures: FailureLog,
 }
 
@@ -50,8 +50,8 @@ impl GuardState {
             orders,
             retry: Activity::default(),
             guarded: false,
-            missing_since: None,
-            missing: None,
+            failing_since: None,
+            error: None,
             failures: FailureLog::default(),
         }
     }
@@ -64,18 +64,18 @@ impl GuardState {
             Ok(()) => {
                 self.orders = orders;
                 self.retry.not_before = NEVER;
-                self.missing_since = None;
-                self.missing = None;
+                self.failing_since = None;
+                self.error = None;
                 self.failures.recovered(Instant::now());
             }
             Err(reason) => {
                 self.retry.not_before = now.mono_ms.saturating_add(RETRY_DELAY_MS);
-                let since = *self.missing_since.get_or_insert(now.mono_ms);
+                let since = *self.failing_since.get_or_insert(now.mono_ms);
                 if now.mono_ms.saturating_sub(since) >= GUARD_START_TIMEOUT_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
                         tracing::error!(%reason, "the guard is unavailable; this node cannot start exclusive replicas");
                     }
-                    self.missing = Some(reason);
+                    self.error = Some(reason);
                 }
             }
         }
@@ -96,20 +96,22 @@ pub(super) async fn renewed(receiver: Option<&mut watch::Receiver<Option<Lease>>
 
 /// Returns the containers to register with the guard: exclusive containers that are running or may be soon.
 pub(super) fn guarded(world: &World<'_>, plan: &Plan) -> BTreeMap<String, Duration> {
-    let is_started = |container: &Container| {
+    let is_starting = |container: &Container| {
         plan.steps.iter().any(|(_, step)| matches!(step, Step::Start { container: id, .. } if *id == container.id))
     };
     let is_busy = |container: &Container| replica_of(container).is_some_and(|id| world.is_busy_or_blocked(&id));
     let exclusive = world.facts.containers.values().filter(|container| epoch_of(container).is_some());
     exclusive
         // A container that is changing state, or whose replica has a step in progress, may be running at any moment.
-        .filter(|container| container.is_up() || is_started(container) || is_busy(container) || is_changing(container))
+        .filter(|container| {
+            container.is_up() || is_starting(container) || is_busy(container) || is_transitioning(container)
+        })
         .map(|container| (container.id.clone(), ExclusiveSlot::time_to_stop(container.stop_grace)))
         .collect()
 }
 
-fn is_changing(container: &Container) -> bool {
-    container.state == ProcessState::Changing
+fn is_transitioning(container: &Container) -> bool {
+    container.state == ProcessState::Transitioning
 }
 
 /// Returns the lease expiry as a deadline for the loop, or `None` if it has passed or this node owns no exclusive slot.
@@ -124,7 +126,7 @@ pub(super) fn is_exclusive_start(job: &Job) -> bool {
 
 impl Reconciler {
     /// Whether the loop must wake when the lease is renewed. A node without exclusive replicas need not.
-    pub(super) fn follows_lease(&self) -> bool {
+    pub(super) fn needs_lease_renewals(&self) -> bool {
         let node = self.shared.node;
         let view = self.shared.store.view();
         !self.guard.orders.containers.is_empty() || view.on_node::<ExclusiveSlot>(node).any(|slot| !slot.released)
@@ -135,14 +137,14 @@ impl Reconciler {
     pub(super) fn permits(&mut self, view: &View, now: Now) -> ExclusivePermits {
         let Some(exclusive) = &self.shared.exclusive else { return ExclusivePermits::default() };
         let lease = exclusive.lease.get();
-        let boot = exclusive.clock.monotonic();
-        let mut permits = ExclusivePermits::new(view, self.shared.node, lease, now, boot, true);
+        let boot_time = exclusive.clock.monotonic();
+        let mut permits = ExclusivePermits::new(view, self.shared.node, lease, now, boot_time, true);
         if !permits.epochs.is_empty() && self.guard.retry.is_due(now) {
             let orders = GuardOrders { lease, containers: self.guard.orders.containers.clone() };
             self.guard.send(exclusive.guard.as_ref(), orders, now);
         }
-        permits.guarded = self.guard.guarded;
-        permits.unguarded.clone_from(&self.guard.missing);
+        permits.is_guard_ready = self.guard.guarded;
+        permits.guard_error.clone_from(&self.guard.error);
         permits
     }
 
@@ -151,9 +153,10 @@ impl Reconciler {
     pub(super) fn update_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
         let Some(exclusive) = &self.shared.exclusive else { return false };
         let orders = GuardOrders { lease: exclusive.lease.get(), containers };
-        let known = &self.guard.orders;
-        let is_known = orders.containers == known.containers && (orders.containers.is_empty() || orders == *known);
-        if !is_known {
+        let accepted = &self.guard.orders;
+        let is_unchanged =
+            orders.containers == accepted.containers && (orders.containers.is_empty() || orders == *accepted);
+        if !is_unchanged {
             let now = self.now();
             self.guard.send(exclusive.guard.as_ref(), orders, now);
         }

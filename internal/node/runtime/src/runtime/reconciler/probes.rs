@@ -9,17 +9,17 @@ use jaco_state::View;
 use jaco_task::CancellationToken;
 use jaco_types::ReplicaObserved;
 
-use super::{Done, Reconciler};
+use super::{Reconciler, TaskResult};
 use crate::engine::{Container, ProcessState};
 use crate::labels::replica_of;
 use crate::now::Now;
-use crate::plan::Run;
+use crate::plan::ContainerRun;
 use crate::probe::{ProbeLabel, Prober};
 use crate::runtime::Shared;
 
 /// The probe of a running container.
-pub(super) struct Probed {
-    run: Run,
+pub(super) struct ActiveProbe {
+    run: ContainerRun,
     address: Option<IpAddr>,
     /// The probe state as of the last health change.
     prober: Prober,
@@ -27,7 +27,7 @@ pub(super) struct Probed {
     stop: CancellationToken,
 }
 
-impl Drop for Probed {
+impl Drop for ActiveProbe {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -49,10 +49,10 @@ impl Reconciler {
     /// health.
     pub(super) fn sync_probe(&mut self, view: &View, container: &mut Container, now: Now) {
         let Some((probe, address)) = ProbeLabel::read(container) else { return };
-        let run = Run::of(container);
-        let known = self.probes.remove(&container.id).filter(|known| known.run == run);
-        let prober = match &known {
-            Some(known) => known.prober.clone(),
+        let run = ContainerRun::of(container);
+        let existing = self.probes.remove(&container.id).filter(|existing| existing.run == run);
+        let prober = match &existing {
+            Some(existing) => existing.prober.clone(),
             None => Prober::new(probe, now.mono_ms, was_ready(view, container)),
         };
         prober.apply_to(container);
@@ -61,27 +61,30 @@ impl Reconciler {
         }
         // Do not probe a paused container, which would fail and be restarted.
         let address = if container.state == ProcessState::Running { address } else { None };
-        let probed = known.filter(|known| known.address == address).unwrap_or_else(|| self.watch(run, address, prober));
-        self.probes.insert(container.id.clone(), probed);
+        let active_probe = existing
+            .filter(|existing| existing.address == address)
+            .unwrap_or_else(|| self.spawn_probe(run, address, prober));
+        self.probes.insert(container.id.clone(), active_probe);
     }
 
-    fn watch(&mut self, run: Run, address: Option<IpAddr>, prober: Prober) -> Probed {
+    fn spawn_probe(&mut self, run: ContainerRun, address: Option<IpAddr>, prober: Prober) -> ActiveProbe {
         let stop = CancellationToken::new();
         if let Some(address) = address {
-            let (shared, stopped, run, prober) = (Arc::clone(&self.shared), stop.clone(), run.clone(), prober.clone());
+            let (shared, cancellation, run, prober) =
+                (Arc::clone(&self.shared), stop.clone(), run.clone(), prober.clone());
             self.tasks.spawn(async move {
-                let changed = stopped.run_until_cancelled(until_change(&shared, address, prober)).await;
-                Done::Probed(changed.map(|prober| Box::new((run, prober))))
+                let changed = cancellation.run_until_cancelled(until_change(&shared, address, prober)).await;
+                TaskResult::Probed(changed.map(|prober| Box::new((run, prober))))
             });
         }
-        Probed { run, address, prober, stop }
+        ActiveProbe { run, address, prober, stop }
     }
 
-    pub(super) fn probe_changed(&mut self, run: Run, prober: Prober) {
-        let Some(known) = self.probes.get(&run.container).filter(|known| known.run == run) else { return };
+    pub(super) fn probe_changed(&mut self, run: ContainerRun, prober: Prober) {
+        let Some(existing) = self.probes.get(&run.container).filter(|existing| existing.run == run) else { return };
         let id = run.container.clone();
-        let probed = self.watch(run, known.address, prober);
-        self.probes.insert(id.clone(), probed);
+        let active_probe = self.spawn_probe(run, existing.address, prober);
+        self.probes.insert(id.clone(), active_probe);
         self.inspect(id);
     }
 }
@@ -92,7 +95,7 @@ async fn until_change(shared: &Shared, address: IpAddr, mut prober: Prober) -> P
     while prober.health() == before.health() {
         let Some((kind, check, due_ms)) = prober.next() else { return std::future::pending().await };
         tokio::time::sleep(Duration::from_millis(due_ms.saturating_sub(now_ms()))).await;
-        let result = (shared.attempt)(address, check.clone()).await;
+        let result = (shared.check_runner)(address, check.clone()).await;
         prober.record(kind, result, now_ms());
     }
     prober

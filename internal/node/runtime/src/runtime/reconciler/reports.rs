@@ -9,14 +9,14 @@ use jaco_types::{ReplicaId, ReplicaObserved};
 use tokio::time::Instant;
 
 use super::containers::{EngineState, EngineUp};
-use super::{Done, RETRY_DELAY_MS, Reconciler};
+use super::{RETRY_DELAY_MS, Reconciler, TaskResult};
 use crate::now::Now;
-use crate::plan::{Records, by_replica};
+use crate::plan::{NodeRecords, by_replica};
 use crate::progress::count;
 use crate::runtime::report;
 
 impl Reconciler {
-    pub(super) fn report_node(&mut self, records: &Records<'_>, now: Now) {
+    pub(super) fn report_node(&mut self, records: &NodeRecords<'_>, now: Now) {
         let engine = match &self.engine {
             EngineState::Unknown => return,
             EngineState::Down(reason) => Err(reason.as_str()),
@@ -25,15 +25,15 @@ impl Reconciler {
             EngineState::Up(engine) if engine.listed => Ok(()),
             EngineState::Up(_) => return,
         };
-        let clean = engine.is_ok() && self.knows_all_containers() && !self.runs_unwanted(records);
-        self.shared.reconciled.store(clean, Ordering::Relaxed);
+        let is_reconciled = engine.is_ok() && self.has_complete_inventory() && !self.has_undesired_containers(records);
+        self.shared.reconciled.store(is_reconciled, Ordering::Relaxed);
         let Some(network) = &self.network else { return };
         if !self.node_reporting.is_due(now) {
             return;
         }
-        if let Some(transaction) = report::node_status(records.view, records.node, engine, network, clean) {
+        if let Some(transaction) = report::node_status(records.view, records.node, engine, network, is_reconciled) {
             self.node_reporting.begin();
-            self.propose(transaction, Done::NodeReported);
+            self.propose(transaction, TaskResult::NodeReported);
         }
     }
 
@@ -45,7 +45,7 @@ impl Reconciler {
     }
 
     /// Whether the local cluster state has caught up and every container could be inspected.
-    pub(super) fn knows_all_containers(&self) -> bool {
+    pub(super) fn has_complete_inventory(&self) -> bool {
         self.caught_up && self.engine.up().is_some_and(|engine| !engine.has_unreadable)
     }
 
@@ -54,7 +54,7 @@ impl Reconciler {
     ///
     /// A step in progress also counts, because after a boot the node starts its containers before it learns which of
     /// them were rescheduled.
-    fn runs_unwanted(&self, records: &Records<'_>) -> bool {
+    fn has_undesired_containers(&self, records: &NodeRecords<'_>) -> bool {
         let found = by_replica(&records.wanted, &self.containers);
         let up = found.iter().filter(|(_, found)| found.iter().any(|container| container.is_up()));
         up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
@@ -64,7 +64,7 @@ impl Reconciler {
     /// with a container on this node.
     pub(super) fn report(
         &mut self,
-        records: &Records<'_>,
+        records: &NodeRecords<'_>,
         observed: &BTreeMap<ReplicaId, Option<ReplicaObserved>>,
         present: &BTreeSet<ReplicaId>,
         now: Now,
@@ -73,14 +73,14 @@ impl Reconciler {
             return;
         }
         let mut transaction = report::difference(records.view, observed);
-        if self.knows_all_containers() {
-            let runs = |id: &ReplicaId| records.is_desired(id) || present.contains(id) || self.busy.contains(id);
-            report::release_slots(&mut transaction, records.view, records.node, runs);
+        if self.has_complete_inventory() {
+            let is_local = |id: &ReplicaId| records.is_desired(id) || present.contains(id) || self.busy.contains(id);
+            report::release_slots(&mut transaction, records.view, records.node, is_local);
         }
         if !transaction.is_empty() {
             self.reporting.begin();
             self.reporting.not_before = self.report_limiter.count(now, self.shared.report_interval);
-            self.propose(transaction, Done::Reported);
+            self.propose(transaction, TaskResult::Reported);
         }
     }
 
@@ -96,7 +96,7 @@ impl Reconciler {
         }
     }
 
-    fn propose(&mut self, transaction: Transaction, done: fn(Result<(), ProposeError>) -> Done) {
+    fn propose(&mut self, transaction: Transaction, done: fn(Result<(), ProposeError>) -> TaskResult) {
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(async move { done(shared.store.propose(transaction).await.map(|_| ())) });
     }

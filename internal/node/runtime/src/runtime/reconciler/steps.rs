@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use jaco_types::{ErrorCode, RegistryCredential, ReplicaId, ReplicaState};
 
-use super::{Done, Reconciler};
+use super::{Reconciler, TaskResult};
 use crate::act::{Job, Outcome, StepError};
 use crate::now::Now;
 use crate::plan::{ImageState, Problem, Step};
@@ -13,7 +13,7 @@ use crate::progress::count;
 use crate::pull::PullError;
 
 impl Reconciler {
-    pub(super) fn act(&mut self, job: Job, now: Now) {
+    pub(super) fn start_step(&mut self, job: Job, now: Now) {
         self.memory.entry(job.id.clone()).or_default().step_started(&job.step, now);
         if matches!(job.step, Step::Pull | Step::Start { .. }) {
             self.shared.runner.progress.update(&job.id, |progress| progress.last_attempt_at_ms = Some(now.wall_ms));
@@ -33,7 +33,7 @@ impl Reconciler {
         }
         self.busy.insert(job.id.clone());
         let shared = Arc::clone(&self.shared);
-        self.tasks.spawn(async move { Done::Step(Box::new(shared.runner.perform(job).await)) });
+        self.tasks.spawn(async move { TaskResult::Step(Box::new(shared.runner.perform(job).await)) });
     }
 
     /// Resets the backoff after failed pulls when registry credentials change.
@@ -56,8 +56,8 @@ impl Reconciler {
     /// Resets the backoff when an operator accepts this node's data, because the backoff grew while the replicas were
     /// waiting.
     pub(super) fn watch_data_acceptance(&mut self, view: &jaco_state::View) {
-        let waits = view.awaits_data_acceptance(self.shared.node);
-        if std::mem::replace(&mut self.data_waited, waits) && !waits {
+        let is_awaiting = view.awaits_data_acceptance(self.shared.node);
+        if std::mem::replace(&mut self.was_awaiting_acceptance, is_awaiting) && !is_awaiting {
             for memory in self.memory.values_mut().filter(|memory| memory.failed_steps > 0) {
                 (memory.retry_at, memory.failed_steps) = (None, 0);
             }
@@ -72,11 +72,11 @@ impl Reconciler {
         let generation = target.desired.generation;
         self.tasks.spawn(async move {
             let progress = &shared.runner.progress;
-            let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
+            let on_progress = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
             let names = (&target.desired.deployment, &target.desired.service);
-            let result = shared.ensure_image(names, &service, show, || count(&shared.runner.stats.pulls)).await;
+            let result = shared.ensure_image(names, &service, on_progress, || count(&shared.runner.stats.pulls)).await;
             progress.update(&id, |entry| entry.pull = None);
-            Done::Pulled { id, generation, result }
+            TaskResult::Pulled { id, generation, result }
         });
     }
 

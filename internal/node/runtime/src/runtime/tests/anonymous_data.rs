@@ -39,7 +39,13 @@ async fn remove_replica(fixture: &Fixture) {
 }
 
 fn mounted(fixture: &Fixture) -> Vec<String> {
-    fixture.engine.state().containers.values().flat_map(|container| container.anonymous.values().cloned()).collect()
+    fixture
+        .engine
+        .state()
+        .containers
+        .values()
+        .flat_map(|container| container.anonymous_volumes.values().cloned())
+        .collect()
 }
 
 /// Returns the name of each record, and whether it has a writer.
@@ -127,7 +133,7 @@ async fn the_volume_of_a_container_that_predates_records_is_recorded_on_removal(
 async fn a_replica_with_an_anonymous_volume_waits_on_a_restored_node() {
     let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     remove_replica(&fixture).await;
-    put(&fixture, jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(NODE) });
+    put(&fixture, jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::initial(NODE) });
     fixture.want("image", 2);
     fixture.until(|seen| seen.code == Some(ErrorCode::DataMissing)).await;
     assert!(fixture.engine.state().containers.is_empty());

@@ -7,7 +7,7 @@ use super::*;
 /// Returns the anonymous volumes of every container, by container name.
 fn volumes(fixture: &Fixture) -> BTreeMap<String, BTreeMap<String, String>> {
     let state = fixture.engine.state();
-    state.containers.values().map(|container| (container.name.clone(), container.anonymous.clone())).collect()
+    state.containers.values().map(|container| (container.name.clone(), container.anonymous_volumes.clone())).collect()
 }
 
 #[tokio::test(start_paused = true)]

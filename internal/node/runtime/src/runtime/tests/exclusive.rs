@@ -119,7 +119,7 @@ impl ExclusiveFixture {
 
     fn renew_lease(&self, seconds: u64) {
         let until = self.clock.monotonic() + Duration::from_secs(seconds);
-        self.lease.renew(Lease { until, stop_within: Duration::from_secs(10) });
+        self.lease.renew(Lease { expires_at: until, stop_within: Duration::from_secs(10) });
     }
 
     fn up(&self) -> Vec<String> {
@@ -153,7 +153,7 @@ async fn an_exclusive_replica_runs_while_its_lease_is_renewed_and_its_guard_know
     assert_eq!(up.len(), 1);
     assert_eq!(setup.guard.orders().containers.into_keys().collect::<Vec<_>>(), up);
     assert_eq!(setup.guard.orders().lease, setup.lease.get());
-    let until = setup.lease.get().unwrap().until;
+    let until = setup.lease.get().unwrap().expires_at;
     tokio::time::sleep(until - setup.clock.monotonic() + Duration::from_millis(50)).await;
     setup.until_up(0).await;
     assert!(setup.clock.monotonic() < until + Duration::from_millis(200), "at once");
@@ -196,7 +196,7 @@ async fn a_stop_by_the_guard_is_no_failure_of_the_replica() {
         setup.renew_lease(10);
         setup.until_up(1).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let until = setup.lease.get().unwrap().until;
+        let until = setup.lease.get().unwrap().expires_at;
         tokio::time::sleep(until - setup.clock.monotonic()).await;
         setup.fixture.engine.exit("shop-web-0", 137);
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -290,7 +290,7 @@ async fn a_restarted_daemon_takes_over_the_lease_that_its_guard_has() {
     let guard = Arc::new(FakeGuard::default());
     let clock = Duration::from_secs(30);
     let id = "f".repeat(64);
-    let lease = Lease { until: clock, stop_within: Duration::from_secs(10) };
+    let lease = Lease { expires_at: clock, stop_within: Duration::from_secs(10) };
     *guard.orders.lock().unwrap() =
         GuardOrders { lease: Some(lease), containers: BTreeMap::from([(id.clone(), Duration::from_secs(10))]) };
     let setup = ExclusiveFixture::with_guard(guard);

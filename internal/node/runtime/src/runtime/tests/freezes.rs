@@ -240,8 +240,8 @@ async fn a_volume_is_removed_although_its_cached_copy_must_wait() {
         let volume = Volume { name: name.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
         fixture.engine.state().volumes.insert(name.to_owned(), volume);
     }
-    let copy = CachedCopy { volume: VOLUME.to_owned(), mountpoint: String::new(), bytes: 0, since: Duration::ZERO };
-    assert!(fixture.runtime.shared.runner.files.cached.add(staged.clone(), copy, 1));
+    let copy = CachedCopy { volume: VOLUME.to_owned(), mountpoint: String::new(), bytes: 0, cached_at: Duration::ZERO };
+    assert!(fixture.runtime.shared.runner.files.cached_copies.add(staged.clone(), copy, 1));
     fixture.want("image", 1);
     fixture.running().await;
     let mut foreign = fixture.engine.state().containers.values().next().unwrap().clone();

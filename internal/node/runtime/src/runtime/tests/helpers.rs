@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use jaco_file_copy::helper::{Request, serve};
 use tokio::io::{AsyncReadExt, DuplexStream};
 
-use crate::engine::fake::HelperOn;
+use crate::engine::fake::HelperFn;
 use crate::engine::{OutputStream, StartedExec, Volume};
 
 /// Returns a volume's directory, creating it below `root` on first use. A recreated volume therefore starts with a new,
@@ -19,7 +19,7 @@ pub(super) fn directory(root: &Path, volume: &mut Volume) -> PathBuf {
     PathBuf::from(&volume.mountpoint)
 }
 
-pub(super) fn below(root: PathBuf) -> HelperOn {
+pub(super) fn below(root: PathBuf) -> HelperFn {
     Box::new(move |volume| {
         let (input, requests) = tokio::io::duplex(1 << 16);
         let output = stream::unfold((requests, directory(&root, volume)), |(mut requests, directory)| async move {

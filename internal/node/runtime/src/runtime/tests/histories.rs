@@ -139,7 +139,7 @@ impl History {
     fn write(&mut self, row: &str) {
         let state = &mut *self.fixture.engine.state();
         for container in state.containers.values().filter(|container| container.is_up()) {
-            for name in container.anonymous.values().chain(&container.sources) {
+            for name in container.anonymous_volumes.values().chain(&container.sources) {
                 let Some(volume) = state.volumes.get_mut(name) else { continue };
                 std::fs::write(helpers::directory(self.dir.path(), volume).join(row), row).unwrap();
                 self.written.entry(name.clone()).or_default().insert(row.to_owned());
@@ -192,13 +192,9 @@ impl History {
 
     /// Removes a volume unless a container mounts it, which Docker would reject.
     async fn remove(&mut self, name: &str) {
-        let is_mounted = self
-            .fixture
-            .engine
-            .state()
-            .containers
-            .values()
-            .any(|container| container.anonymous.values().chain(&container.sources).any(|mounted| mounted == name));
+        let is_mounted = self.fixture.engine.state().containers.values().any(|container| {
+            container.anonymous_volumes.values().chain(&container.sources).any(|mounted| mounted == name)
+        });
         if !is_mounted && self.fixture.runtime.remove_volume(name).await.is_ok() {
             let mut forget = Transaction::new("test");
             forget.delete::<VolumeCopy>(VolumeCopy::key_of(name, NODE));

@@ -47,9 +47,9 @@ async fn a_run_stopped_by_a_docker_shutdown_is_retried() {
             fixture.engine.signal(NAME, 15);
             fixture.engine.exit(NAME, exit_code);
             sleep(Duration::from_secs(10)).await;
-            fixture.engine.go_down(false);
+            fixture.engine.shut_down(false);
             sleep(Duration::from_secs(60)).await;
-            fixture.engine.come_back();
+            fixture.engine.restart();
             sleep(Duration::from_secs(20)).await;
             assert_runs_again(&fixture);
         }
@@ -76,8 +76,8 @@ async fn a_run_interrupted_while_the_daemon_is_down_is_retried() {
             fixture.engine.exit(NAME, 0);
             sleep(Duration::from_secs(60)).await;
             if has_engine_restarted {
-                fixture.engine.go_down(false);
-                fixture.engine.come_back();
+                fixture.engine.shut_down(false);
+                fixture.engine.restart();
             }
             fixture.run();
             sleep(Duration::from_secs(5)).await;
@@ -90,9 +90,9 @@ async fn a_run_interrupted_while_the_daemon_is_down_is_retried() {
 async fn a_reload_or_a_signal_to_an_earlier_run_does_not_count() {
     for fixture in both_kinds().await {
         fixture.engine.signal(NAME, 15);
-        fixture.engine.go_down(true);
+        fixture.engine.shut_down(true);
         sleep(Duration::from_secs(5)).await;
-        fixture.engine.come_back();
+        fixture.engine.restart();
         sleep(Duration::from_secs(20)).await;
         fixture.engine.signal(NAME, 1);
         fixture.engine.exit(NAME, 0);

@@ -10,11 +10,11 @@ async fn an_absent_engine_is_reported_and_the_node_recovers_without_help() {
     let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
     assert_eq!(status().state, NodeState::Ready);
     for stop_all in [true, false] {
-        fixture.engine.go_down(stop_all);
+        fixture.engine.shut_down(stop_all);
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(status().state, NodeState::Joining);
         assert!(status().details["docker"].contains("cannot connect to the Docker daemon"), "{:?}", status());
-        fixture.engine.come_back();
+        fixture.engine.restart();
         tokio::time::sleep(Duration::from_secs(15)).await;
         assert_eq!((status().state, status().details.len()), (NodeState::Ready, 0));
         fixture.running().await;
@@ -40,9 +40,9 @@ async fn a_recovering_node_is_not_ready_while_it_starts_a_rescheduled_replica() 
     fixture.running().await;
     let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
     fixture.engine.state().start_delay = Duration::from_secs(20);
-    fixture.engine.go_down(true);
+    fixture.engine.shut_down(true);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    fixture.engine.come_back();
+    fixture.engine.restart();
     tokio::time::sleep(Duration::from_secs(10)).await;
 
     // The start is still in progress when the node learns that the replica was rescheduled.
@@ -69,8 +69,8 @@ async fn a_failed_inspection_does_not_prevent_other_containers_from_starting() {
         .until("shop-other-0", WAIT_TIMEOUT, |seen| seen.is_some_and(|seen| seen.state == ReplicaState::Running))
         .await;
     fixture.engine.state().unreadable.push("shop-other-0".to_owned());
-    fixture.engine.go_down(true);
-    fixture.engine.come_back();
+    fixture.engine.shut_down(true);
+    fixture.engine.restart();
     tokio::time::sleep(Duration::from_secs(20)).await;
     fixture.running().await;
     let state = fixture.engine.state();

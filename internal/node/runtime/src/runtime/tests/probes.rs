@@ -13,7 +13,7 @@ type Failing = Arc<Mutex<Vec<&'static str>>>;
 fn probed(failing: &Failing, trial: Option<HealthVerification>) -> Fixture {
     let failing = Arc::clone(failing);
     let fixture = Fixture::with(|options| {
-        options.attempt = Arc::new(move |_, check| {
+        options.check_runner = Arc::new(move |_, check| {
             let fails = failing.lock().unwrap().contains(&check.path.as_deref().unwrap());
             Box::pin(std::future::ready(if fails { Err("status 503".to_owned()) } else { Ok(()) }))
         });

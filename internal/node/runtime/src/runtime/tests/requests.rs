@@ -205,14 +205,14 @@ async fn helpers_and_sandboxes_are_requested_as_recorded() {
             volumes: vec![("data".to_owned(), "/data".to_owned(), has_network)],
             paths: vec![("/srv".into(), "/path".to_owned(), has_network)],
             new_directories: vec!["/backups".to_owned()],
-            has_network,
+            uses_host_network: has_network,
         };
         assert!(files.start_tool(tool).await.is_err());
     }
     recorder.assert_sent("tools");
     let sandbox = SandboxContainer {
         name: "box".to_owned(),
-        labels: [(label::SANDBOXES_OF, "c1".to_owned())].into(),
+        labels: [(label::SANDBOX_CLUSTER_ID, "c1".to_owned())].into(),
         service: &everything("image", "shop"),
         template: &SandboxTemplate::default(),
         user: 70_001,

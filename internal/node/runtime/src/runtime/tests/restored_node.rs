@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::*;
 
 fn set_waiting(fixture: &Fixture, data_waits: bool) {
-    let record = NodeMark { data_waits, ..NodeMark::unmarked(NODE) };
+    let record = NodeMark { data_waits, ..NodeMark::initial(NODE) };
     fixture.bench.store.commit(Transaction::new("test").put(record).clone()).unwrap();
 }
 

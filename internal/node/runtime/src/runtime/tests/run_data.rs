@@ -22,7 +22,8 @@ async fn run(fixture: &Fixture, dir: &tempfile::TempDir, desired: ReplicaDesired
     let id = desired.id.to_string();
     fixture.bench.want(testing::deployment("shop", [("job", testing::service("image"))]), 1, vec![desired]);
     fixture.bench.until(&id, WAIT_TIMEOUT, |seen| seen.is_some_and(|seen| seen.state == ReplicaState::Running)).await;
-    let name = fixture.engine.state().containers.values().find_map(|run| run.anonymous.get("/data").cloned()).unwrap();
+    let name =
+        fixture.engine.state().containers.values().find_map(|run| run.anonymous_volumes.get("/data").cloned()).unwrap();
     fixture.runtime.maintain_idle_volumes().await.unwrap();
     if writes {
         let directory = helpers::directory(dir.path(), fixture.engine.state().volumes.get_mut(&name).unwrap());
@@ -57,7 +58,7 @@ async fn each_run_begins_empty_and_what_it_has_written_stays() {
         for copy in view.list::<VolumeCopy>() {
             assert!(copy.name().starts_with(prefix), "{copy:?}");
             assert!(
-                role == ReplicaRole::Run || !copy.is_for(&spec, &jaco_testkit::service_name("job")),
+                role == ReplicaRole::Run || !copy.belongs_to_service(&spec, &jaco_testkit::service_name("job")),
                 "it would move along"
             );
         }

@@ -20,7 +20,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
     };
     let before = side().unwrap();
     let web = fixture.bench.observed("shop-web-0").unwrap().container_id.unwrap();
-    assert_eq!(before.shares, [web]);
+    assert_eq!(before.namespace_peers, [web]);
 
     // The target restarts. Its network namespace is gone, so the sidecar restarts as well, without counting a failure.
     fixture.engine.exit("shop-web-0", 1);
@@ -37,7 +37,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
     fixture.engine.exit("shop-side-0", 0);
     tokio::time::sleep(Duration::from_secs(60)).await;
     let web = fixture.bench.observed("shop-web-0").unwrap().container_id.unwrap();
-    assert_eq!(side().unwrap().shares, [web]);
+    assert_eq!(side().unwrap().namespace_peers, [web]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,6 +60,6 @@ async fn replicas_that_share_a_network_are_paired_by_index() {
         let web = fixture.bench.observed(&format!("shop-web-{number}")).unwrap().container_id.unwrap();
         let state = fixture.engine.state();
         let side = state.containers.values().find(|found| found.name == format!("shop-side-{number}")).unwrap();
-        assert_eq!(side.shares, [web]);
+        assert_eq!(side.namespace_peers, [web]);
     }
 }

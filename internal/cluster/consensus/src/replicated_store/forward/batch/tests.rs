@@ -106,7 +106,7 @@ fn a_broken_stream_leaves_sent_proposals_unknown_and_queued_ones_unsent() {
     for waiting in sent {
         assert_eq!(try_result(waiting), Some(Err(TransportError::TimedOut)));
     }
-    assert_eq!(try_result(queued), Some(Err(not_sent())));
+    assert_eq!(try_result(queued), Some(Err(not_sent_error())));
     assert!(wire.queue.is_closed());
     assert!(wire.messages.is_closed());
 }
@@ -126,5 +126,5 @@ fn a_stream_that_broke_while_it_was_idle_sends_nothing_more() {
     let mut wire = Wire::new();
     let queued = wire.propose(b"a");
     wire.disconnect();
-    assert_eq!((wire.sent(), try_result(queued)), (vec![], Some(Err(not_sent()))));
+    assert_eq!((wire.sent(), try_result(queued)), (vec![], Some(Err(not_sent_error()))));
 }

@@ -229,7 +229,7 @@ async fn a_single_node_needs_no_response_after_losing_its_sequence_file() {
     let (sequence_number, address) =
         (jaco_types::SequenceNumber { count: 4, id: 1 }, jaco_testkit::target(node(1)).address);
     let mut transaction = Transaction::new("local");
-    transaction.put(NodeMark { mark: sequence_number, address, ..NodeMark::unmarked(node(1)) });
+    transaction.put(NodeMark { mark: sequence_number, address, ..NodeMark::initial(node(1)) });
     store(&cluster, 1).propose(transaction).await.unwrap();
     write(&store(&cluster, 1), "a").await.unwrap();
     sleep(SETTLE_DELAY).await;

@@ -36,7 +36,7 @@ impl Api {
     }
 
     /// Runs a volume command for another node.
-    pub(crate) async fn exec_on_own_volume(
+    pub(crate) async fn exec_on_local_volume(
         &self,
         identity: &str,
         name: &str,
@@ -44,6 +44,6 @@ impl Api {
         requests: Streaming<v1::NodeExecRequest>,
     ) -> Result<ResponseStream<v1::ExecResponse>, UserError> {
         let command = Command { volume: name.to_owned(), verb: messages::verb(action)?, identity: identity.to_owned() };
-        self.command_own_volume(command, messages::archive(requests)).await.map(as_exec)
+        self.command_local_volume(command, messages::archive(requests)).await.map(as_exec)
     }
 }

@@ -226,7 +226,7 @@ fn external(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeSpec) {
 }
 
 fn check_volume_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) {
-    if jaco_types::ReplicaId::new(jaco_types::Placeholder::fill(name, |_| "0".to_owned())).is_err() {
+    if jaco_types::ReplicaId::new(jaco_types::Placeholder::expand(name, |_| "0".to_owned())).is_err() {
         report.invalid(
             field,
             "a volume name must start with a letter or digit and may contain only letters, digits, `_`, `.` and `-`",
