@@ -38,8 +38,8 @@ fn rejection_reason(prefix: &[u8]) -> Option<&'static str> {
     let is_cluster_backup = *header.path_bytes() == *b"meta.json"
         && meta.is_some_and(|meta| ["cluster_id", "snapshot_sha256"].iter().all(|key| meta.get(key).is_some()));
     is_cluster_backup.then_some(
-        "this is a cluster backup, which is restored with `jaco restore`. In a backup set, volume archives are \
-         named <volume>@<node>.tar.gz",
+        "this is a cluster backup, which is restored with `jaco restore`. To restore a volume from a backup set, \
+         use the file named <volume>@<node>.tar.gz",
     )
 }
 

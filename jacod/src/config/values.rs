@@ -43,7 +43,7 @@ pub(super) fn port(number: u32) -> Result<u16, String> {
 
 pub(super) fn network(text: &str) -> Result<Ipv4Net, String> {
     let network: Ipv4Net =
-        text.parse().map_err(|_| format!("{text:?} is not an IPv4 network such as 10.244.0.0/16"))?;
+        text.parse().map_err(|_| format!("{text:?} is not an IPv4 network (example: 10.244.0.0/16)"))?;
     if network.addr() == network.network() {
         Ok(network)
     } else {
@@ -80,13 +80,13 @@ pub(super) fn quota(text: &str, max_gibibytes: u64) -> Result<u64, String> {
     match mebibytes {
         Some(mebibytes @ 16..) if mebibytes <= max_gibibytes << 10 => Ok(mebibytes << 20),
         Some(_) => Err(format!("{text} must be between 16MiB and {max_gibibytes}GiB")),
-        None => Err(format!("{text:?} is not a size such as 256MiB or 1GiB")),
+        None => Err(format!("{text:?} is not a size (examples: 256MiB, 1GiB)")),
     }
 }
 
 pub(super) fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let value = if text == "0" { Ok(Duration::ZERO) } else { humantime::parse_duration(text) };
-    let value = value.map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
+    let value = value.map_err(|_| format!("{text:?} is not a duration (examples: 30s, 1m30s)"))?;
     if (min..=max).contains(&value) {
         Ok(value)
     } else {
@@ -124,7 +124,7 @@ pub(super) fn not_53(port: u16) -> Result<u16, String> {
 pub(super) fn address_range(text: &str) -> Result<IpNet, String> {
     text.parse()
         .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
-        .map_err(|_| format!("{text:?} is not an IP address or a CIDR range such as 10.0.0.0/24"))
+        .map_err(|_| format!("{text:?} is not an IP address or a CIDR range (example: 10.0.0.0/24)"))
 }
 
 pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLogOptions>, String> {

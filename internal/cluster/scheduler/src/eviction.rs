@@ -10,16 +10,16 @@ use std::time::Duration;
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, EVICTED_DETAIL, Node, NodeId, NodeStatus};
 
-/// Minimum time between two evictions. A spreading fault then has time to reach most nodes, which stops further
-/// evictions.
+/// Minimum time between two evictions. It limits needless evictions during a fault that is spreading through the
+/// cluster, because evictions stop once half of the nodes are affected.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for Docker to recover, as a multiple of `node_down_after`. A Docker restart takes 10 s to stop the
 /// containers, plus startup time.
 const ENGINE_TIMEOUT_FACTOR: u32 = 2;
-/// How long a node must be able to serve before its eviction ends. A restarted daemon takes over 10 s to detect a
-/// blocked mesh again.
+/// How long a node must be able to serve before its eviction ends. After a restart, a daemon takes over 10 s to notice
+/// that its mesh traffic is still blocked, and looks healthy until then.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(20);
-const EVICTED_MESSAGE: &str = "replicas that can be rescheduled start on other nodes";
+const EVICTED_MESSAGE: &str = "replicas are being rescheduled to other nodes where possible";
 
 /// The leader's in-memory state for nodes that cannot serve. Times are on the leader's own clock.
 #[derive(Debug, Default)]
@@ -81,7 +81,8 @@ fn set_evicted(view: &View, term: u64, status: &NodeStatus, is_evicted: bool) ->
         transaction.audit("node_evicted", view.get::<Node>(&key).map(|node| ("hostname", node.hostname.to_string())));
     } else {
         status.details.remove(EVICTED_DETAIL);
-        // A node that fails repeatedly becomes unstable, so that spread rebalancing returns no replicas to it.
+        // Count the eviction as an outage. Repeated outages mark the node as unstable, which keeps spread rebalancing
+        // from moving replicas back to it.
         status.short_silences = status.short_silences.incremented(view.now_ms());
     }
     transaction.put(status);

@@ -11,7 +11,8 @@ use jaco_types::{
 
 use crate::error::{AccessError, SettingsError};
 
-/// Each backup copies entire volumes on their node and freezes their services.
+/// Minimum time between scheduled backups. A backup is expensive: it copies entire volumes on the node that stores
+/// them, and freezes their services.
 const MIN_INTERVAL_MS: u64 = 15 * 60_000;
 const MAX_ENTRIES: usize = 1000;
 

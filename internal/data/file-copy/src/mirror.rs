@@ -22,8 +22,9 @@ use crate::directory::{BLOCK_SIZE, Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, open, walk};
 use crate::sparse::extents;
 
-/// Files of at least this size are copied in parallel. A local copy is limited by the kernel's per-page work, and a
-/// file allows one writer at a time.
+/// Files of at least this size are copied in parallel, one thread per file. A local copy is limited by the CPU time
+/// that the kernel spends on each page, so more threads help. A single file is not split across threads, because the
+/// kernel allows only one writer per file at a time.
 const LARGE_FILE_BYTES: u64 = 8 * BLOCK_SIZE;
 /// Leaves the remaining CPUs to the services.
 const MAX_THREADS: usize = 4;
@@ -34,9 +35,10 @@ const TIMESTAMP_GRANULARITY_SECS: u64 = 2;
 /// Whether another sync pass may follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncPass {
-    /// Another pass follows. To prepare for it, this pass syncs the changed source files to disk.
+    /// Another pass follows. This pass flushes changed source files to disk, so that the next one can trust their
+    /// timestamps.
     Live,
-    /// The final pass. It skips that sync, because processes are waiting for it to finish.
+    /// The final pass. It skips the flush, because processes are waiting for it to finish.
     Last,
 }
 
@@ -58,7 +60,7 @@ impl ChangeTime {
     }
 }
 
-/// A file in an earlier copy whose source is also a regular file.
+/// A regular file that is already in the target directory, and whose path is also a regular file in the source.
 struct CopiedFile {
     path: PathBuf,
     source_inode: u64,
@@ -91,7 +93,7 @@ struct StaleFile {
 pub(crate) struct Sender(BTreeMap<PathBuf, Option<SentFile>>);
 
 impl Sender {
-    /// Runs one sync pass into a local directory. It does not sync to disk, so the copy does not survive a power
+    /// Runs one sync pass into a local directory. The copy is not flushed to disk, so it may not survive a power
     /// failure.
     ///
     /// Before the first pass, the directory may contain anything, such as an earlier copy.
@@ -128,7 +130,8 @@ impl Sender {
             let Some(entry) = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten() else {
                 return Ok(false);
             };
-            // The link's first name disappeared before it was read. The next pass sends this entry.
+            // A hard link is sent as a reference to the first path at which the walk found the file. If that path was
+            // deleted before it could be sent, skip the link. The next pass sends it.
             if matches!(&entry.kind, EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first))) {
                 return Ok(false);
             }
@@ -244,8 +247,8 @@ fn send_large_file(
     send_file(root, file, receiver).map_err(at_path(path))
 }
 
-/// Returns the path and its state on the receiver. The state is unknown if the file disappeared; the next pass removes
-/// it.
+/// Sends the changed blocks of a file. Returns its path and what the receiver now has, or `None` for the latter if the
+/// source file was deleted. In that case, the next pass removes the file from the receiver.
 fn send_file(
     root: &Path,
     StaleFile { entry, inode, change_time, blocks: previous }: StaleFile,
@@ -254,7 +257,8 @@ fn send_file(
     let path = PathBuf::from(&entry.path);
     let Some(file) = if_present(open(&root.join(&path)))? else { return Ok((path, None)) };
     if change_time.is_some() {
-        // A write through mapped memory updates the file's timestamp only if its page was clean.
+        // The next pass skips this file if its timestamp is unchanged, but a write through mapped memory updates the
+        // timestamp only if the page was clean. Flushing makes all pages clean, so any later write is detected.
         file.sync_data()?;
     }
     let mut blocks = Vec::new();

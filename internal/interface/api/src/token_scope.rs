@@ -23,7 +23,7 @@ impl Identity {
         if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
     }
 
-    /// Returns the time of the first log line of this deployment that the caller may read.
+    /// Returns the earliest time from which the caller may read this deployment's logs, or 0 if there is no limit.
     ///
     /// A token for previews must not expose the logs of a regular deployment that had the same name before the token
     /// was issued.
@@ -66,8 +66,8 @@ impl Api {
         Ok(self.view()?.scoped_to(&caller.deployments))
     }
 
-    /// Returns whether a caller may use a blob: one of its deployments contains it, or it uploaded the content to this
-    /// node.
+    /// Returns whether the caller may use a blob. A scoped caller may use it only if a revision of a deployment in its
+    /// scope refers to the blob, or if a caller with the same scope uploaded the blob to this node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
         let scope = &caller.deployments;
         if !scope.is_limited() {

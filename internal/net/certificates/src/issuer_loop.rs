@@ -86,8 +86,9 @@ fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
     for record in unused {
-        // Detect a concurrently added route through the domain's claim, because the route's own key depends on its
-        // path. A domain's first route and every change of its TLS mode write that claim.
+        // Fail if a route for this domain is added concurrently. The route's key cannot be checked, because it depends
+        // on the route's path. Instead, check the `Claim` record that reserves the domain, which is written when the
+        // domain gets its first route and whenever its TLS mode changes.
         let claim = Claim::key_of(ClaimKind::Domain, record.domain.as_str());
         transaction.check_unchanged::<Claim>(claim.as_str(), view.version::<Claim>(&claim));
         transaction.delete::<ManagedCertificate>(record.domain.as_str());

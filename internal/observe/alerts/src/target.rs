@@ -136,7 +136,7 @@ impl Target {
         let parse_mailbox = |flag: &str, text: &str| {
             let is_one_line = text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
             let mailbox = if is_one_line { text.parse().ok() } else { None };
-            mailbox.ok_or_else(|| format!("{flag} {text:.80?} is not a valid email address, such as ops@example.com"))
+            mailbox.ok_or_else(|| format!("{flag} {text:.80?} is not a valid email address (example: ops@example.com)"))
         };
         Ok((
             parse_mailbox("--from", &self.from)?,

@@ -83,7 +83,8 @@ impl Processes {
             variables.iter().find(|(name, value)| name.contains(['=', '\0']) || value.contains('\0'))
         {
             return Err(Failure::Invalid(format!(
-                "environment variable {name:?} contains a NUL byte, or `=` in its name"
+                "invalid environment variable {name:?}: names must not contain `=` or NUL bytes, and values must not \
+                 contain NUL bytes"
             )));
         }
         locked(&self.table).owner_env = variables;

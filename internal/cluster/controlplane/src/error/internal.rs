@@ -42,7 +42,7 @@ pub(crate) enum Step {
     ReadCertificate,
     #[error("cannot store the node certificate")]
     StoreCertificate,
-    #[error("cannot read the node's join record")]
+    #[error("cannot read node/join.json in the data directory")]
     JoinRecord,
     /// Reading the state that a recovery starts from.
     #[error("cannot read this node's cluster state")]

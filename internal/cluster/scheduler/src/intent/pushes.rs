@@ -9,7 +9,8 @@ use crate::error::ImageError;
 /// Maximum number of pushed tags per identity.
 const MAX_TAGS: usize = 500;
 
-/// Returns the latest image pushed under a service's tag by an identity that could have applied the service.
+/// Returns the latest image that was pushed under the service's image tag. A push counts only if the pusher has
+/// permission to apply this service, because the pushed code runs with the service's privileges.
 pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<&'v PushedImage> {
     let is_built = service.image_source == ImageSource::Cluster && !service.has_pushed_image();
     if is_built || view.count::<PushedImage>() == 0 || !service.container.is_tag_reference() {
@@ -59,8 +60,8 @@ pub fn push_image(
     Ok(transaction)
 }
 
-/// Removes the pushes of a tag, so that an apply resolves it in the registry again. Pushes by identities with more
-/// permissions are kept.
+/// Removes the records of the images pushed under a tag, so that the next apply looks the tag up in the registry again.
+/// A record is kept if its pusher had permissions or a deployment scope that the requester lacks.
 ///
 /// Errors: `validation_failed` if there is no push to remove.
 pub fn remove_image(view: &View, image: &str, requester: &Requester) -> Result<Transaction, UserError> {

@@ -21,13 +21,15 @@ pub struct RolledBack {
     pub previous_revision: u64,
 }
 
-/// Reactivates a stored revision with its routes, ports and names: revision `to`, or by default the most recent other
-/// revision that ran. The revision's record is updated with the requester's name and `now_ms`. The identity that first
-/// applied it remains in the audit log.
+/// Reactivates a stored revision with its routes, published ports, and container, network and volume names. The target
+/// is revision `to`. By default, it is the latest revision, other than the active one, in which every replica ran.
+///
+/// The revision's record is updated with the requester's name and `now_ms`. The identity that first applied it remains
+/// in the audit log.
 ///
 /// Errors: `deployment_not_found`, `no_previous_revision`, `revision_not_found`; `privilege_denied` for settings that
 /// the requester may not use, even if another identity applied them before; and the same conflicts as an apply, if
-/// another deployment has since claimed one of the revision's routes, ports or names.
+/// another deployment has since taken one of the revision's routes, ports, or container, network or volume names.
 pub fn rollback(
     view: &View,
     name: &DeploymentName,
@@ -70,7 +72,7 @@ pub fn rollback(
     Ok(RolledBack { transaction, revision: target, previous_revision: active })
 }
 
-/// Reactivates the routes, ports and names of a stored spec.
+/// Restores the routes of a stored spec, and reserves its published ports and its container, network and volume names.
 pub(super) fn reactivate(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     claims::check_container_names(view, spec)?;
     super::projects::check(transaction, view, spec)?;

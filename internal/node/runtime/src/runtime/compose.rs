@@ -95,8 +95,12 @@ impl Runtime {
         Ok(volumes.into_iter().filter_map(with_project).collect())
     }
 
-    /// Returns, for each tag, the digest of the image that these projects run: a container's image, or else the one
-    /// that `docker compose up` would use.
+    /// Maps each tag to the digest of the image that these Compose projects use on this node. If one of their
+    /// containers was created from the tag, that is the container's image. Otherwise, it is the local image with that
+    /// tag, which `docker compose up` would use.
+    ///
+    /// `has_volumes` is whether the projects have volumes on this node. If they have neither volumes nor containers
+    /// here, the result is empty.
     pub async fn compose_images(
         &self,
         projects: &[String],
@@ -166,8 +170,8 @@ impl Runtime {
         }
     }
 
-    /// Creates and records a deployment's volume `name` as a copy of a project's volume. `owner` is set for an
-    /// anonymous volume.
+    /// Copies the volume `source` of the Compose project `project` into the deployment's volume `name`, and records the
+    /// copy. `owner` is set for an anonymous volume.
     ///
     /// An earlier copy is replaced only if no container has started on it.
     pub async fn copy_from_compose(
