@@ -1,4 +1,4 @@
-//! Parses individual values in `jacod.yaml`. Pure.
+//! Parses individual values in `jacod.yaml`. Does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -56,7 +56,7 @@ impl UpgradeStep {
         committed.map(drop).map_err(|error| error.into_user_error())
     }
 
-    /// Returns the step's transaction, or `None` if it was already committed. Pure.
+    /// Returns the step's transaction, or `None` if it was already committed. Does no I/O.
     fn plan(&self, view: &View, identity: &str) -> Result<Option<Transaction>, UserError> {
         if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::UPGRADES_LEVEL) {
             return Err(UpgradeError::NotSupported.into());
@@ -148,7 +148,8 @@ fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome
     });
 }
 
-/// Returns the transaction that marks an upgrade as failed, if the upgrade has timed out in its current state. Pure.
+/// Returns the transaction that marks an upgrade as failed, if the upgrade has timed out in its current state.
+/// Does no I/O.
 fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
     let message = match upgrade.state {
         UpgradeState::Requested if waited >= BEGIN_TIMEOUT => {

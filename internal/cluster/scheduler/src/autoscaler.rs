@@ -1,4 +1,4 @@
-//! Chooses the replica count of autoscaled services from the usage that nodes report. Pure.
+//! Chooses the replica count of autoscaled services from the usage that nodes report. Does no I/O.
 //!
 //! A count changes only if every measurement in a full window recommended the change, and only as far as all of them
 //! agree. The windows are kept in the leader's memory, so a new leader waits for a full window. A request to a sleeping

@@ -1,4 +1,4 @@
-//! Recognizes a database by its image or by its data directory. Pure.
+//! Recognizes a database by its image or by its data directory. Does no I/O.
 
 use std::path::Path;
 

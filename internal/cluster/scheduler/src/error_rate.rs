@@ -1,4 +1,4 @@
-//! Finds rollouts during which a route's error rate has increased. Pure.
+//! Finds rollouts during which a route's error rate has increased. Does no I/O.
 //!
 //! A new container can pass its health check and still fail every real request.
 

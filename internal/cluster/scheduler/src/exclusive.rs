@@ -1,4 +1,4 @@
-//! Decides which node may run an exclusive replica, one that must never run twice. Pure.
+//! Decides which node may run an exclusive replica, one that must never run twice. Does no I/O.
 //!
 //! Each exclusive replica has a slot: a lock record that names the only node that may run it.
 //! `docs/adr/0009-exclusive-wait.md` describes the rules.

@@ -1,4 +1,4 @@
-//! Manages the lifecycle of previews, which are short-lived copies of a deployment. Pure.
+//! Manages the lifecycle of previews, which are short-lived copies of a deployment. Does no I/O.
 //!
 //! A preview is a regular deployment with an additional [`Preview`] record. Its lifecycle has three phases:
 //!

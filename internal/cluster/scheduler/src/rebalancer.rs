@@ -1,5 +1,5 @@
 //! Implements load rebalancing: reschedules one replica at a time off a node whose utilization has been high for
-//! minutes. Pure.
+//! minutes. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

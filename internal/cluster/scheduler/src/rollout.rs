@@ -1,4 +1,4 @@
-//! Decides the next step of a rollout from its record, its policy and the health of its replicas. Pure.
+//! Decides the next step of a rollout from its record, its policy and the health of its replicas. Does no I/O.
 //!
 //! # Rollouts end to end
 //!

@@ -1,5 +1,5 @@
 //! Builds the apply warnings for services that share a volume or a host path, or that may leave their data behind.
-//! Pure.
+//! Does no I/O.
 
 use std::collections::BTreeSet;
 

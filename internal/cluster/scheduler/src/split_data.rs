@@ -1,4 +1,4 @@
-//! Warns about the effect of scaling on a service's data, and rejects scaling that would split a database. Pure.
+//! Warns about the effect of scaling on a service's data, and rejects scaling that would split a database. Does no I/O.
 //!
 //! A volume name refers to a separate volume on each node. An additional replica therefore starts empty on another
 //! node, or shares the files on the same node.

@@ -1,5 +1,6 @@
 //! Checks a spec against the data of other deployments. A second deployment of the same files (`jaco apply -p NAME`)
-//! must not write to that data, and a renamed deployment triggers a warning that its data is not carried over. Pure.
+//! must not write to that data, and a renamed deployment triggers a warning that its data is not carried over.
+//! Does no I/O.
 
 use std::collections::BTreeMap;
 

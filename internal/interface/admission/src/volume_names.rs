@@ -1,4 +1,5 @@
-//! Detects volumes whose names collide with another deployment's volumes once their placeholders are expanded. Pure.
+//! Detects volumes whose names collide with another deployment's volumes once their placeholders are expanded.
+//! Does no I/O.
 //!
 //! Claims (name reservations in the cluster state) compare names literally, so they do not detect that
 //! `db-{{ .Replica.Index }}` expands to `db-0`. This module compares the names that the replicas of the active

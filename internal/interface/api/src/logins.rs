@@ -1,4 +1,4 @@
-//! Exchanges login links for browser sessions on the dashboard domain, and ends those sessions. Pure.
+//! Exchanges login links for browser sessions on the dashboard domain, and ends those sessions. Does no I/O.
 //!
 //! Links and sessions are both stored as a [`DashboardLogin`]. The transaction that creates a session also consumes its
 //! link, so a link works only once, regardless of which nodes receive it.

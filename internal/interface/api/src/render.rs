@@ -1,4 +1,4 @@
-//! Renders a view of the cluster state as API messages. Pure.
+//! Renders a view of the cluster state as API messages. Does no I/O.
 
 mod autoscaling;
 mod certificate;

@@ -1,4 +1,4 @@
-//! Reads and changes the dashboard domain settings. Pure.
+//! Reads and changes the dashboard domain settings. Does no I/O.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
 //! Decides how a failed attempt changes the domain's record: the backoff, the stored order, and the staging state.
-//! Pure.
+//! Does no I/O.
 
 use jaco_types::{CertificateFailure, FailureClass, ManagedCertificate};
 

@@ -1,4 +1,4 @@
-//! Decides where a domain's certificate comes from, and when the next attempt is due. Pure.
+//! Decides where a domain's certificate comes from, and when the next attempt is due. Does no I/O.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Reads and changes the settings of `jaco cluster set`, most of which configure ACME. Pure.
+//! Reads and changes the settings of `jaco cluster set`, most of which configure ACME. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Formats a failed request as a log line for its service, and finds the replica and revision that it belongs to. Pure.
+//! Formats a failed request as a log line for its service, and finds the replica and revision that it belongs to.
+//! Does no I/O.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,4 +1,5 @@
-//! Parses and writes the PROXY protocol header, with which a proxy identifies the client of a TCP connection. Pure.
+//! Parses and writes the PROXY protocol header, with which a proxy identifies the client of a TCP connection.
+//! Does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Builds the transactions that allocate and free a node's address ranges. Pure.
+//! Builds the transactions that allocate and free a node's address ranges. Does no I/O.
 //!
 //! A node allocates a block from the pool when its blocks are full, divides its blocks into subnets, and frees a block
 //! together with its last subnet.

@@ -1,5 +1,5 @@
 //! Defines the node-local state that is not in the cluster state, and looks up the specs of this node's containers.
-//! Pure.
+//! Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

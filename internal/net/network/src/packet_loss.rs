@@ -25,7 +25,7 @@ const LOST_TO_STAY_LOSSY: usize = 2;
 const BURSTS_TO_MARK_LOSSY: u32 = 2;
 const BURSTS_TO_CLEAR: u32 = 5;
 
-/// The state of this node's link according to the latest bursts. Pure.
+/// The state of this node's link according to the latest bursts. Does no I/O.
 #[derive(Default)]
 pub(crate) struct LinkQuality {
     pub(crate) is_lossy: bool,

@@ -107,7 +107,7 @@ pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
     Ok(search_all([(address, MIN_MTU)].into())?.get(&address).and_then(|search| Some(search.best?.round_trip)))
 }
 
-/// The path MTU search for one address. Pure.
+/// The path MTU search for one address. Does no I/O.
 struct MtuSearch {
     largest: u16,
     best: Option<Path>,

@@ -1,4 +1,5 @@
-//! Tracks the addresses that each container has resolved, and decides where to redirect them once they are stale. Pure.
+//! Tracks the addresses that each container has resolved, and decides where to redirect them once they are stale.
+//! Does no I/O.
 //!
 //! Applications such as nginx resolve a name once and cache its addresses forever. `docs/adr/0027-redirects.md`
 //! explains the design.

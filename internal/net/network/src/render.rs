@@ -1,4 +1,4 @@
-//! Derives a node's desired firewall, mesh, routes and DNS names from the cluster state. Pure.
+//! Derives a node's desired firewall, mesh, routes and DNS names from the cluster state. Does no I/O.
 
 mod names;
 #[cfg(test)]

@@ -67,7 +67,7 @@ pub(crate) struct Due<'a> {
     pub(crate) next_at: Option<Duration>,
 }
 
-/// Determines which containers in the spec are due to be stopped or killed at `now`. Pure.
+/// Determines which containers in the spec are due to be stopped or killed at `now`. Does no I/O.
 pub(crate) fn due(spec: &GuardSpec, now: Duration) -> Due<'_> {
     let mut due = Due::default();
     for container in &spec.containers {

@@ -1,5 +1,5 @@
 //! Decides the next step for each replica, from the desired replicas, the containers and each replica's in-memory
-//! state. Pure.
+//! state. Does no I/O.
 //!
 //! [`NodeRecords::read`] reads the view, [`World::new`] updates the in-memory state, and [`plan()`] decides.
 //!

@@ -1,4 +1,4 @@
-//! Decides whether a node may switch from its version to a release. Pure.
+//! Decides whether a node may switch from its version to a release. Does no I/O.
 
 use jaco_types::parse_version;
 

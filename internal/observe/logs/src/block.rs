@@ -1,4 +1,4 @@
-//! Encodes and decodes the blocks that make up all log files. Pure.
+//! Encodes and decodes the blocks that make up all log files. Does no I/O.
 //!
 //! This is an on-disk format, and also the wire format for copying lines to another node:
 //!

@@ -1,4 +1,5 @@
-//! Combines replica containers and sandbox containers into the single list that [`crate::Logs::follow`] takes. Pure.
+//! Combines replica containers and sandbox containers into the single list that [`crate::Logs::follow`] takes.
+//! Does no I/O.
 //!
 //! The positions of containers that are missing from the list are deleted, so no list is produced until the replicas
 //! are known.

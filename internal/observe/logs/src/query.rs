@@ -1,4 +1,4 @@
-//! Decides which log lines match a search. Pure.
+//! Decides which log lines match a search. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Sums the time series of all nodes. Pure.
+//! Sums the time series of all nodes. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Encodes and decodes ring buffer rows. Pure.
+//! Encodes and decodes ring buffer rows. Does no I/O.
 //!
 //! This is an on-disk format. A *slot* is one time step of a ring buffer, numbered from the Unix epoch, and is stored
 //! in row `slot % rows`:

@@ -1,4 +1,4 @@
-//! Collects a node's measurements for one 10 s interval. Pure.
+//! Collects a node's measurements for one 10 s interval. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

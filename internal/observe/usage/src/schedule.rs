@@ -1,4 +1,4 @@
-//! Decides when a node takes samples, and when it measures which volumes. Pure.
+//! Decides when a node takes samples, and when it measures which volumes. Does no I/O.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Chooses the ring buffer and the data points for a period. Pure.
+//! Chooses the ring buffer and the data points for a period. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_types::UserError;

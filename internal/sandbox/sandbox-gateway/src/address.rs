@@ -1,4 +1,4 @@
-//! Determines the target of a request from its headers. Pure.
+//! Determines the target of a request from its headers. Does no I/O.
 
 use http::{HeaderMap, StatusCode, header};
 

@@ -1,4 +1,4 @@
-//! Converts file entries and change events to E2B's format. Pure.
+//! Converts file entries and change events to E2B's format. Does no I/O.
 
 use jaco_sandbox_agent::{Change, Entry, Reply};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Validates a sandbox's tokens, and the user that a request specifies. Pure.
+//! Validates a sandbox's tokens, and the user that a request specifies. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Converts sandbox records and templates to API responses. Pure.
+//! Converts sandbox records and templates to API responses. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_proto::v1::sandbox::State;

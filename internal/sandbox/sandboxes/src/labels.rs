@@ -1,4 +1,4 @@
-//! Builds the labels of a sandbox container, and recognizes the sandbox from them. Pure.
+//! Builds the labels of a sandbox container, and recognizes the sandbox from them. Does no I/O.
 //!
 //! A container inherits its image's labels, so labels that a replica's image could have set are not trusted on their
 //! own.

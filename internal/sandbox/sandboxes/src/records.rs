@@ -1,5 +1,5 @@
 //! Applies the rules for sandbox records: who may access one, whether another may be created, and when one is deleted.
-//! Pure.
+//! Does no I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

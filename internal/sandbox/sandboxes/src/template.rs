@@ -1,4 +1,4 @@
-//! Finds sandbox templates, and the nodes on which their sandboxes may start. Pure.
+//! Finds sandbox templates, and the nodes on which their sandboxes may start. Does no I/O.
 
 use std::collections::BTreeMap;
 

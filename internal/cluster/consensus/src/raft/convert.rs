@@ -1,4 +1,4 @@
-//! Converts between openraft's types and the messages that we store. Pure functions.
+//! Converts between openraft's types and the messages that we store. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,4 +1,4 @@
-//! Converts between openraft's requests and responses and our peer messages. Pure functions.
+//! Converts between openraft's requests and responses and our peer messages. Does no I/O.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Decides whether a node is a clone or was restored from a snapshot, and what it may do in that case. Pure functions.
+//! Decides whether a node is a clone or was restored from a snapshot, and what it may do in that case. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

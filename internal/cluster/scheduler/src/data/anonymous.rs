@@ -1,5 +1,5 @@
 //! Binds replicas to the nodes that store their anonymous volumes and modified project files, and detects when a
-//! replica was rescheduled without them. Pure.
+//! replica was rescheduled without them. Does no I/O.
 //!
 //! The nodes write the `VolumeCopy` records of this data. A copy binds its replica as long as it has a writer and is
 //! not known to be empty.

@@ -1,5 +1,5 @@
 //! Finds the volume copies that must be restored before their services start, after a cluster was restored from a
-//! backup repository. Pure.
+//! backup repository. Does no I/O.
 //!
 //! The cluster restore marks these copies with [`CopyState::AwaitsRestore`]. An indexed replica then waits for its own
 //! copy, like any other replica. A global service had one copy per host, and the new hosts may have different names. It

@@ -1,5 +1,5 @@
 //! Finds the nodes that store each replica's data, and the reason why the replica must wait if no single node has all
-//! of it. Pure.
+//! of it. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Lists the volumes and host paths that a service mounts, and maps them to their records. Pure.
+//! Lists the volumes and host paths that a service mounts, and maps them to their records. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{

@@ -1,5 +1,5 @@
 //! Reads the fallback data locations, which a deployment's `RevisionCounter` stores for data that has no [`VolumeCopy`]
-//! record. Pure.
+//! record. Does no I/O.
 //!
 //! This covers all data below feature level 7, and sockets and system paths at any level. [`update`] writes the
 //! entries.

@@ -1,4 +1,4 @@
-//! Builds the record for a diverged copy: an abandoned volume copy with writes that no other copy has. Pure.
+//! Builds the record for a diverged copy: an abandoned volume copy with writes that no other copy has. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};

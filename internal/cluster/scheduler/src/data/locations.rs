@@ -1,4 +1,4 @@
-//! Finds the node that stores each replica's copy of a volume or host path. Pure.
+//! Finds the node that stores each replica's copy of a volume or host path. Does no I/O.
 //!
 //! This is the node with the highest [precedence](super::precedence), unless two replicas exchange their copies.
 

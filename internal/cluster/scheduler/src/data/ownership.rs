@@ -1,4 +1,4 @@
-//! Determines which deployment owns a volume copy for backups and restores. Pure.
+//! Determines which deployment owns a volume copy for backups and restores. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};

@@ -1,4 +1,4 @@
-//! Chooses, for each replica of a service, the node that stores its copy of a volume or host path. Pure.
+//! Chooses, for each replica of a service, the node that stores its copy of a volume or host path. Does no I/O.
 //!
 //! The candidates for a replica index are:
 //! 1. the copies that have a writer with that index;

@@ -1,5 +1,5 @@
 //! Warns about unassigned copies: volume copies with data that belong to no replica, as found after an upgrade or a
-//! cluster restore. Pure.
+//! cluster restore. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, Reschedule, ServiceSpec, VolumeCopy};

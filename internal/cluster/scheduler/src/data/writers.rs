@@ -1,4 +1,4 @@
-//! Records which replicas write to each copy of a deployment's volumes and host paths, after each pass. Pure.
+//! Records which replicas write to each copy of a deployment's volumes and host paths, after each pass. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Changes a spec for `jaco scale`, `restart`, `stop` and `start`. Pure.
+//! Changes a spec for `jaco scale`, `restart`, `stop` and `start`. Does no I/O.
 //!
 //! The result is applied as the next revision, so it has the same checks, history and rollback as an apply.
 

@@ -1,4 +1,4 @@
-//! Compares the old and new images of a stateful service. Pure.
+//! Compares the old and new images of a stateful service. Does no I/O.
 //!
 //! On its first start, a new database version upgrades or rejects the existing files, and a rollback does not undo an
 //! upgrade. An image that declares its volume at a different path starts empty.

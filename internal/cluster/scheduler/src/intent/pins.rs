@@ -1,5 +1,5 @@
 //! Decides which image each service of a new revision runs: its current image, or the one that its tag currently points
-//! to. Pure.
+//! to. Does no I/O.
 //!
 //! A service keeps its pinned digest unless its containers are replaced anyway or a user requests the tag's newer
 //! image. Scaling, failover and rollbacks therefore never change an image, and a cluster upgrade restarts nothing. The

@@ -1,4 +1,4 @@
-//! Records and removes pushed images, and finds the pushed image that a service runs. Pure.
+//! Records and removes pushed images, and finds the pushed image that a service runs. Does no I/O.
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{DeploymentSpec, ImageInfo, ImageSource, PushedImage, Requester, ServiceSpec, Stored, UserError};

@@ -1,4 +1,4 @@
-//! Checks that a spec stays within the deployments that its requester's token is scoped to. Pure.
+//! Checks that a spec stays within the deployments that its requester's token is scoped to. Does no I/O.
 //!
 //! The rule: **a scoped identity may keep what its deployments already share with others, but may not add to it.** An
 //! unscoped identity therefore grants a secret, a network or a domain by applying it once, and revokes it by applying a

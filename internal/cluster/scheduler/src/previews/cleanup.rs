@@ -1,4 +1,4 @@
-//! Deletes expired previews, and removes their records once their data is gone. Pure.
+//! Deletes expired previews, and removes their records once their data is gone. Does no I/O.
 
 use std::collections::BTreeSet;
 

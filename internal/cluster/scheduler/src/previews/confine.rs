@@ -1,4 +1,5 @@
-//! Confines a preview's spec, so that it shares nothing with other deployments except what the original allows. Pure.
+//! Confines a preview's spec, so that it shares nothing with other deployments except what the original allows.
+//! Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Assigns a preview's routes their own domains. Pure.
+//! Assigns a preview's routes their own domains. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Orders the builds of an apply so that each one comes after the images that it depends on. Pure.
+//! Orders the builds of an apply so that each one comes after the images that it depends on. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Explains why existing Docker Compose volumes block a first apply, and lists the user's options. Pure.
+//! Explains why existing Docker Compose volumes block a first apply, and lists the user's options. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

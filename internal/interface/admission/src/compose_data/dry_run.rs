@@ -1,4 +1,4 @@
-//! Predicts the volume records that copying the Compose volumes will create, for the plan of a dry run. Pure.
+//! Predicts the volume records that copying the Compose volumes will create, for the plan of a dry run. Does no I/O.
 
 use jaco_controlplane::find_node;
 use jaco_proto::v1::ComposeVolume;

@@ -1,5 +1,5 @@
 //! Prefixes the Docker name of a volume with `name:` if a Compose volume already has that name, and keeps the prefix in
-//! later applies. Pure.
+//! later applies. Does no I/O.
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;

@@ -1,4 +1,4 @@
-//! Pins a migrated project to the images that it ran under Docker Compose. Pure.
+//! Pins a migrated project to the images that it ran under Docker Compose. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Matches Docker Compose volumes to the services of a spec, and determines where to copy them. Pure.
+//! Matches Docker Compose volumes to the services of a spec, and determines where to copy them. Does no I/O.
 
 use std::collections::BTreeSet;
 

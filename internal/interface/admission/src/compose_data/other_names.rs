@@ -1,4 +1,4 @@
-//! Reports Compose projects that may be this project under another name, as set by `docker compose -p`. Pure.
+//! Reports Compose projects that may be this project under another name, as set by `docker compose -p`. Does no I/O.
 //!
 //! Containers started from the same directory show that the files are the same. Matching volume keys are weak evidence,
 //! because many projects have a `data` volume. Neither proves that the user wants this data, since one directory may

@@ -1,4 +1,4 @@
-//! Reads the credentials of a request from its connection and its headers. Pure.
+//! Reads the credentials of a request from its connection and its headers. Does no I/O.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Authenticates a caller by looking up its credentials in a view of the cluster state. Pure.
+//! Authenticates a caller by looking up its credentials in a view of the cluster state. Does no I/O.
 
 use jaco_controlplane::{MembershipStatus, membership_status};
 use jaco_identity::{RemoteIdentity, TokenHash};

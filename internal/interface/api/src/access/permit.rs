@@ -1,4 +1,4 @@
-//! Decides whether an authenticated caller may make a call. Pure.
+//! Decides whether an authenticated caller may make a call. Does no I/O.
 
 use jaco_types::{ErrorCode, Role, UserError};
 

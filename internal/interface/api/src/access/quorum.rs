@@ -103,7 +103,7 @@ impl Quorum {
 }
 
 /// Corrects the error of a call that failed for lack of a quorum: `quorum_lost` if this node is partitioned, or
-/// `no_leader` while the cause may just be an election. Returns `None` if the error is already correct. Pure.
+/// `no_leader` while the cause may just be an election. Returns `None` if the error is already correct. Does no I/O.
 fn corrected_error(error: &UserError, is_partitioned: bool) -> Option<UserError> {
     match (error.code, is_partitioned) {
         (ErrorCode::NoLeader, true) => Some(ProposeError::QuorumLost.user_error()),

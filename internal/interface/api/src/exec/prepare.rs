@@ -1,4 +1,4 @@
-//! Finds the node for an exec session, checks the requester's permissions, and builds the audit event. Pure.
+//! Finds the node for an exec session, checks the requester's permissions, and builds the audit event. Does no I/O.
 
 use jaco_controlplane::{AllowedBinds, authorize_exec, authorize_host_access, check_projects_level, one_off_node};
 use jaco_proto::v1;

@@ -1,4 +1,4 @@
-//! Resolves a user-supplied target to a container. Pure.
+//! Resolves a user-supplied target to a container. Does no I/O.
 
 use std::collections::BTreeSet;
 

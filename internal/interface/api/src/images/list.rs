@@ -1,4 +1,4 @@
-//! Lists the images that the retained revisions refer to by digest. Pure.
+//! Lists the images that the retained revisions refer to by digest. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Warns about services that will be temporarily unavailable during a rollout. Pure.
+//! Warns about services that will be temporarily unavailable during a rollout. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;

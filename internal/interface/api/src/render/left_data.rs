@@ -1,5 +1,5 @@
 //! Reports when jobs and temporary containers (`jaco run`, standby replicas) have left many volumes or files behind,
-//! which only an operator can delete. Pure.
+//! which only an operator can delete. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};

@@ -1,4 +1,5 @@
-//! Lists the targets for Prometheus' `http_sd_configs`: every node, and every running replica with a metrics port. Pure.
+//! Lists the targets for Prometheus' `http_sd_configs`: every node, and every running replica with a metrics port.
+//! Does no I/O.
 
 use std::net::SocketAddr;
 

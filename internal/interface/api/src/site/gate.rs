@@ -1,4 +1,4 @@
-//! Classifies a request to the dashboard domain, and decides which credentials it may use. Pure.
+//! Classifies a request to the dashboard domain, and decides which credentials it may use. Does no I/O.
 //!
 //! Deployed applications often use sibling domains, which a browser treats as the same site. `SameSite` is therefore
 //! not enough: a state-changing request must have this exact host as its `Origin`. Pages accept only the cookie and the

@@ -1,4 +1,4 @@
-//! Converts volume commands to and from their gRPC messages. Pure.
+//! Converts volume commands to and from their gRPC messages. Does no I/O.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lists the replica data that volume commands cannot access, so that a backup can report what it omits. Pure.
+//! Lists the replica data that volume commands cannot access, so that a backup can report what it omits. Does no I/O.
 
 use std::collections::BTreeSet;
 

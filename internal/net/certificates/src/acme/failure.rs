@@ -1,4 +1,4 @@
-//! Classifies order errors and adds advice. Pure.
+//! Classifies order errors and adds advice. Does no I/O.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tracks a node's UDP flows, and decides which flow to evict when there are too many. Pure.
+//! Tracks a node's UDP flows, and decides which flow to evict when there are too many. Does no I/O.
 //!
 //! The source address of a datagram may be spoofed, so unconfirmed flows are evicted first. A flow is confirmed once
 //! its client sends another datagram after a response, like an assured conntrack entry. A sender with a spoofed address

@@ -1,4 +1,4 @@
-//! Records the published ports that this node cannot open in the node status. Pure.
+//! Records the published ports that this node cannot open in the node status. Does no I/O.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, format_unavailable_ports};

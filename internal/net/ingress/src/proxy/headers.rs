@@ -1,4 +1,4 @@
-//! Removes and sets the headers of forwarded requests and responses. Pure.
+//! Removes and sets the headers of forwarded requests and responses. Does no I/O.
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, TE,

@@ -1,4 +1,4 @@
-//! Determines where a request comes from. Only trusted proxies may report a client other than themselves. Pure.
+//! Determines where a request comes from. Only trusted proxies may report a client other than themselves. Does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Decides which route a request matches, and whether it is redirected. Pure.
+//! Decides which route a request matches, and whether it is redirected. Does no I/O.
 
 use std::net::IpAddr;
 use std::sync::Arc;

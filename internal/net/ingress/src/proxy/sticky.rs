@@ -1,4 +1,4 @@
-//! Reads and sets the sticky session cookie that pins a client to a replica. Pure.
+//! Reads and sets the sticky session cookie that pins a client to a replica. Does no I/O.
 //!
 //! The cookie name is a hash of the route, and the value is a hash of the container. Every node can therefore interpret
 //! it, and it reveals no address.

@@ -1,4 +1,4 @@
-//! Normalizes paths before they are matched against routes. Pure.
+//! Normalizes paths before they are matched against routes. Does no I/O.
 //!
 //! Many applications treat different spellings of a path as the same path. If the ingress compared paths literally,
 //! `//admin` would bypass the route that protects `/admin`, and still reach an application that serves it as `/admin`.

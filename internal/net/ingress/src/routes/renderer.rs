@@ -1,4 +1,4 @@
-//! Builds the routing [`Table`] from a view of the cluster state. Pure.
+//! Builds the routing [`Table`] from a view of the cluster state. Does no I/O.
 //!
 //! Every change in the cluster produces a new table on every node, so the table is built from cached sections, one per
 //! deployment. Only the sections of changed deployments are rendered again.

@@ -1,4 +1,4 @@
-//! Finds the rule for a host and a path. Pure.
+//! Finds the rule for a host and a path. Does no I/O.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

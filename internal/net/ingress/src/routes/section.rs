@@ -1,4 +1,4 @@
-//! Builds the part of the routing table that belongs to one deployment. Pure.
+//! Builds the part of the routing table that belongs to one deployment. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

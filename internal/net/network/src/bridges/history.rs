@@ -1,5 +1,5 @@
 //! Records which replica last used each address, so that an address is reassigned to another replica as late as
-//! possible. Pure.
+//! possible. Does no I/O.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;

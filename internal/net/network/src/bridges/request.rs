@@ -1,4 +1,4 @@
-//! Builds the Docker network request for a subnet, and compares existing networks with it. Pure.
+//! Builds the Docker network request for a subnet, and compares existing networks with it. Does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Encodes an A record for the queried name. Pure.
+//! Encodes an A record for the queried name. Does no I/O.
 //!
 //! Nearly every response consists of A records. The DNS library's generic record type copies its name and searches the
 //! packet for it, which costs more than looking up the addresses.

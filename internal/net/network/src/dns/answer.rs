@@ -1,4 +1,4 @@
-//! Parses a DNS query, resolves it from the name table, and encodes the response. Pure.
+//! Parses a DNS query, resolves it from the name table, and encodes the response. Does no I/O.
 
 use std::iter;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
 //! Tracks misses (queries for a service that has no address), so that the name is not retried under a search domain.
-//! Pure.
+//! Does no I/O.
 //!
 //! After an empty response for `db`, the C library tries `db.corp.example`, which a wildcard record may resolve to any
 //! host. Only the preceding miss distinguishes this retry from a query that an application sends deliberately.

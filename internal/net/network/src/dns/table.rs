@@ -1,4 +1,4 @@
-//! Defines the resolver's name table and looks up names in it. Pure. All names in the table are lowercase.
+//! Defines the resolver's name table and looks up names in it. Does no I/O. All names in the table are lowercase.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddr};

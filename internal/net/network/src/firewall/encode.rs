@@ -1,5 +1,5 @@
-//! Encodes an nftables table as netlink attributes. Pure. The same attributes are used to write the table and to verify
-//! the kernel's listing.
+//! Encodes an nftables table as netlink attributes. Does no I/O. The same attributes are used to write the table and to
+//! verify the kernel's listing.
 //!
 //! The numbers come from `linux/netfilter/nf_tables.h`.
 

@@ -1,4 +1,4 @@
-//! Defines rule matches and actions, and translates them to nftables expressions. Pure.
+//! Defines rule matches and actions, and translates them to nftables expressions. Does no I/O.
 //!
 //! An expression loads a value into a register or compares a register. The attribute numbers come from
 //! `linux/netfilter/nf_tables.h`.

@@ -1,4 +1,4 @@
-//! Builds the firewall rules for packets from sandboxes. Pure.
+//! Builds the firewall rules for packets from sandboxes. Does no I/O.
 //!
 //! Each egress policy has its own bridge, so no rule is specific to one sandbox. All traffic from a bridge that is not
 //! in the `SandboxPolicy` is dropped.

@@ -1,4 +1,4 @@
-//! Builds the nftables table `inet jaco` from a policy. Pure. `docs/reference/isolation.md` explains the rules.
+//! Builds the nftables table `inet jaco` from a policy. Does no I/O. `docs/reference/isolation.md` explains the rules.
 //!
 //! The rules do not depend on the networks, which are elements of hash sets, so the per-packet cost is the same for any
 //! number of networks.

@@ -1,4 +1,4 @@
-//! Derives the DNS names that this node's containers can resolve. Pure.
+//! Derives the DNS names that this node's containers can resolve. Does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Derives the DNS zone of each network that has a bridge on this node. Pure.
+//! Derives the DNS zone of each network that has a bridge on this node. Does no I/O.
 //!
 //! A zone includes the replicas on all nodes, and every cluster change triggers a pass. A pass therefore reuses each
 //! zone whose inputs are unchanged: its network's subnets, the deployments that may join the network, and the suspect

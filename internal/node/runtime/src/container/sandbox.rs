@@ -1,4 +1,4 @@
-//! Builds the create request for a sandbox container. Pure.
+//! Builds the create request for a sandbox container. Does no I/O.
 //!
 //! Only the image, command and environment of the template's service are used. Nothing that a sandbox can write to is
 //! on the node's disk.

@@ -1,4 +1,4 @@
-//! Requests SELinux relabeling for the files that the node mounts into a container. Pure.
+//! Requests SELinux relabeling for the files that the node mounts into a container. Does no I/O.
 //!
 //! Under SELinux, a container cannot read anything below `/var/lib` or `/run`, so it would lack its `resolv.conf`,
 //! secrets and project files. Docker only relabels bind mounts that use the short syntax.

@@ -1,4 +1,5 @@
-//! Determines the anonymous volumes and writable file mounts of containers, and the records that they need. Pure.
+//! Determines the anonymous volumes and writable file mounts of containers, and the records that they need.
+//! Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

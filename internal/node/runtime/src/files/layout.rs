@@ -1,4 +1,4 @@
-//! Defines the directories in which a node stores project files and secrets, and their mounts. Pure.
+//! Defines the directories in which a node stores project files and secrets, and their mounts. Does no I/O.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -41,7 +41,7 @@ struct PendingWrite {
     archive: std::fs::File,
 }
 
-/// Returns the operation that a location needs, with its archive. Pure.
+/// Returns the operation that a location needs, with its archive. Does no I/O.
 fn next_write<'a>(
     state_file: &StateFile,
     content: Content<'a>,

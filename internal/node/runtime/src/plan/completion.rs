@@ -1,4 +1,4 @@
-//! Decides from a service's restart policy when a replica has finished permanently. Pure.
+//! Decides from a service's restart policy when a replica has finished permanently. Does no I/O.
 
 use std::time::Duration;
 

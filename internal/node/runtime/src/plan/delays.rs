@@ -1,4 +1,4 @@
-//! Computes the exponential backoff after failures. Pure.
+//! Computes the exponential backoff after failures. Does no I/O.
 
 /// The maximum delay before a pull, creation or other step is retried, in milliseconds.
 const MAX_BACKOFF_MS: u64 = 60_000;

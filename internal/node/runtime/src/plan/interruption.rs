@@ -1,4 +1,4 @@
-//! Tracks when a container was found stopped, for the timeouts in [`super::start_order`]. Pure.
+//! Tracks when a container was found stopped, for the timeouts in [`super::start_order`]. Does no I/O.
 
 use super::Facts;
 use crate::engine::Container;

@@ -1,4 +1,4 @@
-//! Keeps the containers of global services running while their node recovers from being down. Pure.
+//! Keeps the containers of global services running while their node recovers from being down. Does no I/O.
 //!
 //! The leader removes the global replicas of a node that is down, and recreates them when it is ready. A node that was
 //! only partitioned sees the removal first, and would otherwise replace containers that never stopped serving.

@@ -1,4 +1,4 @@
-//! Derives the observed state that this node reports for a replica. Pure.
+//! Derives the observed state that this node reports for a replica. Does no I/O.
 //!
 //! The same input produces the same observation, so an idle node has nothing to write.
 

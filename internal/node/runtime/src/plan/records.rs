@@ -1,4 +1,4 @@
-//! Reads from the cluster state which replicas this node should run, and what it has reported. Pure.
+//! Reads from the cluster state which replicas this node should run, and what it has reported. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

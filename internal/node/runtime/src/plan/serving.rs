@@ -1,4 +1,4 @@
-//! Decides whether a container can serve requests. Pure.
+//! Decides whether a container can serve requests. Does no I/O.
 
 use super::MIN_UPTIME_MS;
 use crate::engine::{Container, Health, ProcessState};

@@ -1,4 +1,4 @@
-//! Determines the order in which containers stop when the host shuts down. Pure.
+//! Determines the order in which containers stop when the host shuts down. Does no I/O.
 //!
 //! A container is stopped after its dependents on this node, so that they can flush their remaining work to it.
 

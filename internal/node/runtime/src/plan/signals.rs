@@ -1,4 +1,4 @@
-//! Tracks which containers Docker has signaled to stop. Pure.
+//! Tracks which containers Docker has signaled to stop. Does no I/O.
 //!
 //! Many processes exit with code 0 on SIGTERM, so the exit code alone does not show whether a job finished its work.
 

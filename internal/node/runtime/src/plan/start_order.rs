@@ -1,4 +1,4 @@
-//! Enforces `depends_on` order when containers restart after a reboot or a Docker restart. Pure.
+//! Enforces `depends_on` order when containers restart after a reboot or a Docker restart. Does no I/O.
 //!
 //! The leader only orders the first start, and after a reboot there may be no leader. Every wait has a timeout, because
 //! a service that ran before must come back even if its dependency does not.

@@ -1,5 +1,5 @@
 //! Evaluates health verification, the period during a rollout in which a replica's new container must prove healthy.
-//! Pure.
+//! Does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

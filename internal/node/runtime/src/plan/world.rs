@@ -1,4 +1,4 @@
-//! Builds the input of a plan, and updates the replicas' in-memory state. Pure.
+//! Builds the input of a plan, and updates the replicas' in-memory state. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

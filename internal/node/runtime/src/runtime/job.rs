@@ -1,4 +1,5 @@
-//! Resolves the inputs of a plan step: the spec, and the containers and volumes that it shares or inherits. Pure.
+//! Resolves the inputs of a plan step: the spec, and the containers and volumes that it shares or inherits.
+//! Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

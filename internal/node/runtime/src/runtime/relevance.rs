@@ -1,4 +1,4 @@
-//! Decides whether a change in the cluster state affects this node's containers. Pure.
+//! Decides whether a change in the cluster state affects this node's containers. Does no I/O.
 //!
 //! In a large cluster, nearly all changes affect only other nodes. A reconcile pass for each would keep every node
 //! busy.

@@ -1,4 +1,4 @@
-//! Builds the transactions that report this node's replicas and status. Pure.
+//! Builds the transactions that report this node's replicas and status. Does no I/O.
 //!
 //! Each transaction contains only the differences from the committed records.
 

@@ -1,4 +1,4 @@
-//! Detects when Docker duplicates lines in follow mode, or may have skipped some. Pure.
+//! Detects when Docker duplicates lines in follow mode, or may have skipped some. Does no I/O.
 //!
 //! After a log rotation, Docker 20.10 often sends the start of the new file twice. Otherwise, the timestamps within one
 //! output stream go backward only if the clock does. Docker also continues with its newest file, so it skips any files

@@ -1,4 +1,4 @@
-//! Finds the first line in a container's log that is not stored yet. Pure.
+//! Finds the first line in a container's log that is not stored yet. Does no I/O.
 //!
 //! Docker has no cursor, and its timestamps may repeat or go backward. The read therefore starts shortly before the end
 //! of the log, and skips all lines up to the exact one that was stored last.

@@ -1,4 +1,4 @@
-//! Chooses which part of the Docker log a read requests. Pure.
+//! Chooses which part of the Docker log a read requests. Does no I/O.
 
 use crate::block::Position;
 

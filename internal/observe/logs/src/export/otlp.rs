@@ -1,4 +1,4 @@
-//! Converts stored log lines to an OTLP request. Pure.
+//! Converts stored log lines to an OTLP request. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Decides what a server's response means for a batch. Pure.
+//! Decides what a server's response means for a batch. Does no I/O.
 //!
 //! OTLP specifies retries only for 429, 502, 503 and 504, because typical senders cannot queue many lines. This
 //! exporter queues on disk, so it also retries after errors such as a wrong password or path. It drops lines only if

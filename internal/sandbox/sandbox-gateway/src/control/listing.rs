@@ -1,4 +1,4 @@
-//! Filters a sandbox list by the parameters of the E2B call, and paginates it. Pure.
+//! Filters a sandbox list by the parameters of the E2B call, and paginates it. Does no I/O.
 
 use std::collections::BTreeMap;
 

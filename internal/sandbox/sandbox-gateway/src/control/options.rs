@@ -1,4 +1,5 @@
-//! Parses the options of E2B calls. Pure. An option that JACO cannot honor is rejected, unless its value has no effect.
+//! Parses the options of E2B calls. Does no I/O. An option that JACO cannot honor is rejected, unless its value has no
+//! effect.
 
 use jaco_proto::v1;
 use serde::de::DeserializeOwned;

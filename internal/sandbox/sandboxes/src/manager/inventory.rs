@@ -1,4 +1,4 @@
-//! Tracks a node's sandbox containers, and decides which to remove and which to start. Pure.
+//! Tracks a node's sandbox containers, and decides which to remove and which to start. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

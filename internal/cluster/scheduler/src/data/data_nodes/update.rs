@@ -1,4 +1,4 @@
-//! Computes the [`DataNodes`] of a deployment after a pass. Pure.
+//! Computes the [`DataNodes`] of a deployment after a pass. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Prevents a scoped identity from running the images of other deployments. Pure.
+//! Prevents a scoped identity from running the images of other deployments. Does no I/O.
 //!
 //! All deployments share the nodes' local Docker images and the cluster's registry credentials. An image must therefore
 //! come from a registry that resolved its name, and a repository that needs credentials must not belong to another

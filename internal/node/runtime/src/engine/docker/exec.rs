@@ -129,7 +129,7 @@ enum Response {
     Rejected { status: u16, text: String },
 }
 
-/// Parses the bytes of a response that were read so far. `at_eof` means that no more will arrive. Pure.
+/// Parses the bytes of a response that were read so far. `at_eof` means that no more will arrive. Does no I/O.
 fn parse_response(read: &[u8], at_eof: bool) -> Response {
     let head = read.windows(4).position(|four| four == b"\r\n\r\n").map(|at| at + 4);
     let (head, body) = read.split_at(head.unwrap_or(read.len()));
@@ -190,7 +190,7 @@ impl Output {
     }
 }
 
-/// Takes the next output chunk from the buffer, if there is one. Pure.
+/// Takes the next output chunk from the buffer, if there is one. Does no I/O.
 fn take(
     buffer: &mut BytesMut,
     framed: bool,

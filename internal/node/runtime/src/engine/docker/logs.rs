@@ -90,7 +90,7 @@ impl LogReader {
 }
 
 /// Takes the next complete frame from the buffer. Docker's own errors arrive on a third stream, without a timestamp.
-/// Pure.
+/// Does no I/O.
 fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError> {
     let Some(&[kind, _, _, _, a, b, c, d]) = buffer.first_chunk::<FRAME_HEADER_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -109,7 +109,7 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError>
 }
 
 /// Takes the next message of a TTY log, which is not framed. A message ends with a newline, or at the length at which
-/// Docker splits lines. Pure.
+/// Docker splits lines. Does no I/O.
 fn take_message(buffer: &mut BytesMut) -> Option<OutputChunk> {
     let time_bytes =
         buffer.iter().take(MAX_TIMESTAMP_BYTES).position(|byte| *byte == b' ').map_or(0, |space| space + 1);

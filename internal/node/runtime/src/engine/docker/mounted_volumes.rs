@@ -1,4 +1,4 @@
-//! Distinguishes a container's anonymous volumes from its named volumes, based on its inspection. Pure.
+//! Distinguishes a container's anonymous volumes from its named volumes, based on its inspection. Does no I/O.
 //!
 //! A volume inherited from an earlier container is mounted by name, and a label on the mount marks it as anonymous.
 

@@ -83,7 +83,7 @@ fn read_into(buffer: &mut BytesMut, socket: &mut impl Read) -> io::Result<usize>
     Ok(count)
 }
 
-/// Measures how fast the socket fills. Pure.
+/// Measures how fast the socket fills. Does no I/O.
 struct FillRate {
     period_start: Instant,
     cost: usize,

@@ -1,4 +1,4 @@
-//! Converts new containers, networks and volumes to Docker API request bodies. Pure.
+//! Converts new containers, networks and volumes to Docker API request bodies. Does no I/O.
 //!
 //! Each struct is destructured without `..`, so a new field does not compile until it is sent.
 

@@ -1,4 +1,4 @@
-//! Rate-limits a node's replica reports, without delaying the few reports of a single change. Pure.
+//! Rate-limits a node's replica reports, without delaying the few reports of a single change. Does no I/O.
 
 use std::time::Duration;
 
