@@ -50,8 +50,8 @@ fn is_reached(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserE
         return Err(UserError::new(
             ErrorCode::DrainTimeout,
             format!(
-                "draining {hostname} timed out, and it remains a member: {remaining_ids} did not move; run the command again \
-                 to continue, or `jaco node uncordon {hostname}` to cancel"
+                "draining {hostname} timed out, and it remains a member: {remaining_ids} did not move; run the \
+                 command again to continue, or `jaco node uncordon {hostname}` to cancel"
             ),
         )
         .with("hostname", hostname)

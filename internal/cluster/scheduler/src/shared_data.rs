@@ -158,8 +158,9 @@ fn split_path_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         {
             let [first_hosts, second_hosts] = [first_hosts, second_hosts].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(
-                "{name} runs on {first_hosts} and {other_name} runs on {second_hosts}, so each has its own {path}; JACO does not \
-                 co-locate them automatically, so merge the files on one node and pin both services to it"
+                "{name} runs on {first_hosts} and {other_name} runs on {second_hosts}, so each has its own {path}; \
+                 JACO does not co-locate them automatically, so merge the files on one node and pin both services \
+                 to it"
             ));
         }
     }

@@ -90,9 +90,9 @@ impl fmt::Display for UnmovableReplicas {
         if !with_data.is_empty() {
             let move_advice = if self.is_alive { "move the data with `jaco volume move`, or " } else { "" };
             reasons.push(format!(
-                "data or `reschedule: never` prevents rescheduling {with_data}: {move_advice}set `reschedule: always` to \
-                 let a replica start elsewhere without its data; after `jaco node remove --force`, a replica waits \
-                 for its named volumes"
+                "data or `reschedule: never` prevents rescheduling {with_data}: {move_advice}set `reschedule: \
+                 always` to let a replica start elsewhere without its data; after `jaco node remove --force`, a \
+                 replica waits for its named volumes"
             ));
         }
         f.write_str(&reasons.join("; "))
