@@ -37,7 +37,8 @@ impl Proxies {
             url if url.is_empty() || is_supported(&url) => url,
             _ => {
                 tracing::warn!(
-                    "{name} is ignored; use http://[USER:PASSWORD@]HOST:PORT with percent-encoded credentials"
+                    "{name} is ignored, because it is not an HTTP proxy URL (SOCKS is not supported); use \
+                     http://[USER:PASSWORD@]HOST:PORT with percent-encoded credentials"
                 );
                 String::new()
             }

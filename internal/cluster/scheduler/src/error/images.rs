@@ -14,8 +14,8 @@ pub(crate) enum ImageError {
     KeepsPinnedDigest { noun: &'static str, service: ServiceName, image: String, digest: String, reason: String },
     /// Only a warning.
     #[error(
-        "cannot resolve image {image:?}, so {noun} {service:?} runs the image from its first pull, or each node's \
-         local image if the pull fails: {reason}"
+        "cannot resolve image {image:?} ({reason}); {noun} {service:?} is pinned at its first pull, and runs each \
+         node's local image if no pull succeeds"
     )]
     Unpinned { noun: &'static str, service: ServiceName, image: String, reason: String },
     /// Only a warning.
