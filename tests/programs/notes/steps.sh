@@ -43,7 +43,8 @@ it_sleeps_and_wakes_with_its_data() {
     echo changed >index.html
     preview
     sleeps
-    refuses 'is asleep; run ?jaco start' ci exec notes--pr-42/db true
+    # Nodes report requests up to 4 s late, so a request from the previous step can wake the preview once more.
+    soon refuses 'is asleep; run ?jaco start' ci exec notes--pr-42/db true
     ci job run notes--pr-42/migrate
     sleeps
     says changed curl --silent --show-error --max-time 60 --noproxy '*' --header 'Host: pr-42.previews.test' host2
