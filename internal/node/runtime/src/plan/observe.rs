@@ -316,11 +316,11 @@ fn exhausted_status(memory: &ReplicaMemory) -> Status {
     let next = match memory.next_attempt_ms {
         Some(at_ms) => {
             let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string();
-            let text = format!("next attempt at {at}");
+            let text = format!("JACO keeps restarting it with backoff, next at {at}");
             details.insert("next_attempt".to_owned(), at);
             text
         }
-        None => "retrying now".to_owned(),
+        None => "JACO is restarting it again".to_owned(),
     };
     Status {
         state: ReplicaState::Failed,
