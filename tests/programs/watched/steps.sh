@@ -68,7 +68,7 @@ the_history_has_everything() {
 
 the_death_is_told_once() {
     in_time both_have 'Test alert|host3 is down'
-    says 'host3 is down*symptom: watched/newest has 0 of 1 replica*fix: ' curl -fsS "http://$server:2586/ops/json?poll=1"
+    says 'host3 is down*symptom: watched/newest has 0 of 1 replicas*fix: ' curl -fsS "http://$server:2586/ops/json?poll=1"
     says 'Problems:*host3 is down*symptom: watched/newest' jaco status
     says 'jaco_problem{kind="node_down",subject="host3"' curl -fsS http://127.0.0.1:7002/metrics
     soon says 'host3 is down*notified: mail,ntfy' jaco alert list

@@ -224,8 +224,7 @@ impl<'a> Service<'a> {
             Some(None) => ", failing its health check".to_owned(),
             None => String::new(),
         };
-        let what =
-            format!("{subject} is in a crash loop{failure_detail} ({count} of {})", replicas_text(self.desired_count));
+        let what = format!("{subject} is in a crash loop{failure_detail} ({count} of {} replicas)", self.desired_count);
         Some(Problem {
             is_critical: count >= self.desired_count,
             since_ms: Some(since_ms),
@@ -264,7 +263,7 @@ impl<'a> Service<'a> {
             && self.view.count::<NodeOperation>() >= self.desired_count - working_count;
 
         let reason_suffix = failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default();
-        let what = format!("{subject} has {working_count} of {}{reason_suffix}", replicas_text(self.desired_count));
+        let what = format!("{subject} has {working_count} of {} replicas{reason_suffix}", self.desired_count);
         let never_ran = !self.deployment.outcomes.ran.contains(&self.deployment.active_revision);
         let command = if not_working.is_empty() { "explain" } else { "status" };
         Some(Problem {
@@ -286,8 +285,4 @@ impl<'a> Service<'a> {
 
 fn code_text(code: ErrorCode) -> String {
     code.as_str().replace('_', " ")
-}
-
-fn replicas_text(count: usize) -> String {
-    if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
 }

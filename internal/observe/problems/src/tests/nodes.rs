@@ -35,7 +35,7 @@ fn dead_node_is_the_root_cause_of_its_symptoms_and_a_short_outage_is_expected() 
     assert_eq!(scene.summary(), "!node_down:c, !replicas_missing:shop/db < node_down:c");
     let [node, service, ..] = &scene.all()[..] else { panic!("too few") };
     assert_eq!([node.since_ms, service.since_ms], [Some(scene.facts.now_ms); 2]);
-    assert_eq!(service.what, "shop/db has 0 of 1 replica: c is not responding");
+    assert_eq!(service.what, "shop/db has 0 of 1 replicas: c is not responding");
     scene.set_detail("a", "mesh_peers", "no response from b");
     assert!(scene.summary().ends_with(", node_impaired:a"), "a dead node hides no broken tunnel between others");
 }

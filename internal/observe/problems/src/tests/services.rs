@@ -50,7 +50,7 @@ fn a_replica_may_take_ten_minutes_to_start_but_not_fail() {
     scene.report("shop-web-0", Running, None);
     scene.report("shop-db-0", Pending, Some(ErrorCode::ImagePullFailed));
     assert_eq!(scene.summary(), "!replicas_missing:shop/db");
-    assert_eq!(scene.all()[0].what, "shop/db has 0 of 1 replica: image pull failed");
+    assert_eq!(scene.all()[0].what, "shop/db has 0 of 1 replicas: image pull failed");
 }
 
 #[test]
