@@ -40,7 +40,7 @@ test "$(replicas db restart_count)" = 0
 # A deleted deployment leaves its data, and no revision that says what it is. A checkout's own files must not be merged into it.
 jaco delete database --wait
 rm -r data .gitignore; mkdir data; echo mine | tee data/table data/large
-exits 3 'data_choice_needed*since the last upload ?large, table?;' apply
+exits 3 'data_choice_needed*Changed files in ./data: large, table. Apply' apply
 apply --keep-files data
 says "precious*3145728" inside db 'cat /data/table; wc -c </data/large'
 says 'No changes' jaco apply --dry-run

@@ -116,14 +116,16 @@ fn requested_choice(path: &v1::ProjectPath) -> Option<SeedChoice> {
 fn choice_message(path: &str, changed: Option<&[String]>) -> String {
     let files = match changed.map(|paths| paths.split_at(paths.len().min(MAX_LISTED_FILES))) {
         None => String::new(),
-        Some((listed, [])) => format!(" ({})", listed.join(", ")),
-        Some((listed, unlisted)) => format!(" ({} and {} more)", listed.join(", "), unlisted.len()),
+        Some((listed, [])) => format!(" Changed files in {path}: {}.", listed.join(", ")),
+        Some((listed, unlisted)) => {
+            format!(" Changed files in {path}: {} and {} more.", listed.join(", "), unlisted.len())
+        }
     };
     format!(
-        "{path}: containers write to this volume, and your files have changed since the last upload{files}; apply \
-         with `--merge-files {path}` to update them in the volume, or with `--keep-files {path}` to leave the \
-         volume unchanged, as a database requires. To make the choice permanent, set `seeds: {{{path}: merge}}` or \
-         `keep` in jaco.yaml"
+        "{path}: your local files have changed since the last upload, but containers also write to this \
+         volume.{files} Apply with `--merge-files {path}` to update the files in the volume, or with `--keep-files \
+         {path}` to leave the volume unchanged, as a database requires. To make the choice permanent, set `seeds: \
+         {{{path}: merge}}` or `keep` in jaco.yaml"
     )
 }
 

@@ -72,9 +72,9 @@ fn the_choice_message_lists_the_first_changed_files() {
     let files = Vec::from_iter((1..=7).map(|number| format!("f{number}")));
     assert!(
         choice_message("./d", Some(&files))
-            .contains("last upload (f1, f2, f3, f4, f5 and 2 more); apply with `--merge-files ./d`")
+            .contains("Changed files in ./d: f1, f2, f3, f4, f5 and 2 more. Apply with `--merge-files ./d`")
     );
-    assert!(choice_message("./d", Some(&files[..1])).contains("last upload (f1);"));
+    assert!(choice_message("./d", Some(&files[..1])).contains("volume. Changed files in ./d: f1. Apply"));
 }
 
 /// A seeded volume and its deployment after a sequence of commands.
