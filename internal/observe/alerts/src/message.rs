@@ -5,6 +5,9 @@ use jaco_types::{Alert, BackupSettings, CLUSTER_KEY, time_text};
 use serde_json::{Value, json};
 
 const MAX_TITLE_CHARACTERS: usize = 120;
+/// The layers with which containerd and runc prefix an error, as in `failed to create shim task: OCI runtime create
+/// failed: runc create failed: …`.
+const RUNTIME_ERROR_PREFIXES: [&str; 3] = ["failed to create task", "failed to create shim", "OCI runtime "];
 /// The space reserved for the line that counts the omitted alerts.
 const LAST_LINE_RESERVE: usize = 100;
 
@@ -48,6 +51,15 @@ pub(crate) fn cluster_name(view: &View) -> String {
 /// alert targets.
 pub(crate) fn is_restored(view: &View) -> bool {
     view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
+}
+
+/// Replaces a container runtime error with a short phrase. Its cause comes last and would not fit into a title.
+fn without_runtime_error(what: &str) -> String {
+    let start = RUNTIME_ERROR_PREFIXES.into_iter().filter_map(|prefix| what.find(prefix)).min();
+    match start.and_then(|start| what.get(..start)) {
+        Some(context) => format!("{context}container runtime error"),
+        None => what.to_owned(),
+    }
 }
 
 impl Notice {
@@ -103,8 +115,9 @@ impl Message {
             Stage::Repeated => "Still firing: ",
             Stage::Resolved => "Resolved: ",
         };
-        let mut what = String::from_iter(first.alert.what.chars().take(MAX_TITLE_CHARACTERS));
-        if what.len() < first.alert.what.len() {
+        let summary = without_runtime_error(&first.alert.what);
+        let mut what = String::from_iter(summary.chars().take(MAX_TITLE_CHARACTERS));
+        if what.len() < summary.len() {
             what.push('…');
         }
         let more =

@@ -44,3 +44,13 @@ pub(crate) fn message(what: &str, count: usize) -> Message {
     let notices = vec![Notice { key: "node_down:c".into(), stage: Stage::Firing, alert }; count];
     Message { cluster: "prod".into(), is_restored: false, sender: "a".into(), notices }
 }
+
+#[test]
+fn a_container_runtime_error_is_in_the_body_but_not_in_the_title() {
+    let runc = "OCI runtime create failed: runc create failed: exec: nope: executable file not found";
+    for layers in ["", "failed to create task for container: failed to create shim task: "] {
+        let failed = message(&format!("shop-web-0 failed: {layers}{runc}"), 1);
+        assert_eq!(failed.title(), "[prod] shop-web-0 failed: container runtime error");
+        assert!(failed.text(usize::MAX, str::len).contains(runc));
+    }
+}
