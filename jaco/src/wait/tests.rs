@@ -239,7 +239,7 @@ fn only_results_about_the_change_are_outcomes() {
 #[test]
 fn published_port_in_use_by_another_process_aborts() {
     let mut now = pending(status(vec![replica("shop-web-0")]));
-    let message = "cannot open port tcp/8080 on n1: port in use by another process (nginx)";
+    let message = "cannot open port 8080/tcp on n1: port in use by another process (nginx)";
     now.deployments[0].status_details = map(&[("reason", "port_conflict"), ("message", message)]);
     assert!(abort_message(&now).ends_with(message));
 }

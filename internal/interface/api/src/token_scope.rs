@@ -5,7 +5,7 @@
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{BlobId, DeploymentRevision, ErrorCode, Token, UserError};
+use jaco_types::{BlobId, ClaimKind, DeploymentRevision, ErrorCode, Token, UserError};
 
 use crate::Api;
 use crate::caller::Identity;
@@ -52,10 +52,10 @@ impl Identity {
         }
         error.details.retain(|key, _| ["kind", "key", "domain", "name"].contains(&key.as_str()));
         let subject = ["key", "domain", "name"].iter().find_map(|key| error.details.get(*key));
-        error.message = format!(
-            "{} is already used by another deployment",
-            subject.map_or("a resource in this request", String::as_str)
-        );
+        let subject = subject.map_or("a resource in this request", String::as_str);
+        let is_port = error.details.get("kind").is_some_and(|kind| kind == ClaimKind::Port.as_str());
+        let subject = if is_port { ClaimKind::Port.display_key(subject) } else { subject.to_owned() };
+        error.message = format!("{subject} is already used by another deployment");
         error
     }
 }

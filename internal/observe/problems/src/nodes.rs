@@ -6,8 +6,8 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
     BackupSettings, DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL, Deployment, EVICTED_DETAIL, Hostname, ISOLATION_DETAIL,
-    MESH_ISOLATED_DETAIL, MESH_PEERS_DETAIL, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired,
-    VolumeCopy, size_text,
+    MESH_ISOLATED_DETAIL, MESH_PEERS_DETAIL, Node, NodeMark, NodeOperation, NodeState, NodeStatus, PORTS_DETAIL,
+    ReplicaDesired, VolumeCopy, parse_unavailable_ports, size_text,
 };
 
 use crate::DetectionInputs;
@@ -123,6 +123,18 @@ fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<Strin
     (!listed.is_empty()).then(|| format!("its kernel lacks a cgroup controller, so {listed} limits are not enforced"))
 }
 
+/// Describes a status detail. Ports are stored as `tcp/8080`, and shown in Docker's notation.
+fn detail_text(key: &str, text: &str) -> String {
+    let ports = parse_unavailable_ports(text);
+    if key != PORTS_DETAIL || ports.is_empty() {
+        return format!("{key}: {text}");
+    }
+    let reasons = ports
+        .iter()
+        .map(|((protocol, port), reason)| format!("cannot open port {port}/{}: {reason}", protocol.as_str()));
+    Vec::from_iter(reasons).join("; ")
+}
+
 fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Option<Problem> {
     let host = node.hostname.as_str();
     let is_isolated =
@@ -131,7 +143,7 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
         |key: &str| key == MESH_PEERS_DETAIL && !is_isolated(status) && view.list::<NodeStatus>().any(is_isolated);
     let is_reason = |key: &str| !DISK_DETAILS.contains(&key) && key != EVICTED_DETAIL && !is_caused_elsewhere(key);
     let details = status.details.iter().filter(|(key, _)| is_reason(key));
-    let mut reasons = Vec::from_iter(details.map(|(key, text)| format!("{key}: {text}")));
+    let mut reasons = Vec::from_iter(details.map(|(key, text)| detail_text(key, text)));
     if status.is_evicted() && !reasons.is_empty() {
         reasons.push("it is evicted".to_owned());
     }

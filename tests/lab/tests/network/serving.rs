@@ -63,7 +63,7 @@ volumes: {data: {}}";
         ensure!(outside.inside(|| get((host.address(), 9000).into(), "any", "/"))??.status == 200);
     }
     let status = fixture.host(1).jaco_json(&["status", "app"])?.to_string();
-    ensure!(status.contains("cannot open port tcp/9000 on host3"), "{status}");
+    ensure!(status.contains("cannot open port 9000/tcp on host3"), "{status}");
     Ok(())
 }
 

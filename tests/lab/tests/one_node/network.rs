@@ -75,7 +75,7 @@ pub(crate) fn a_port_in_use_by_another_process_is_reported(node: &mut Node) -> a
     let error = node.expect_error(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
     ensure!(error["details"]["cause"] == "port_conflict", "{error}");
     ensure!(
-        error["message"].as_str().is_some_and(|text| text.contains(&format!("cannot open port tcp/{port} on "))),
+        error["message"].as_str().is_some_and(|text| text.contains(&format!("cannot open port {port}/tcp on "))),
         "{error}"
     );
     drop(other);

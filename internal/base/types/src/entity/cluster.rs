@@ -399,6 +399,14 @@ impl ClaimKind {
             ClaimKind::FixedSubnet => "fixed_subnet",
         }
     }
+
+    /// Returns a claim's key as messages show it. The port `tcp/8080` is shown in Docker's notation, `8080/tcp`.
+    pub fn display_key(self, key: &str) -> String {
+        match key.split_once('/') {
+            Some((protocol, port)) if self == ClaimKind::Port => format!("{port}/{protocol}"),
+            Some(_) | None => key.to_owned(),
+        }
+    }
 }
 
 /// Reserves a resource cluster-wide: the transaction that creates a claim checks that it does not exist yet.

@@ -45,7 +45,7 @@ fn subject_of(kind: ClaimKind) -> &'static str {
 }
 
 fn conflict_message(kind: ClaimKind, key: &str, owner: &DeploymentName) -> String {
-    let subject = subject_of(kind);
+    let (subject, key) = (subject_of(kind), kind.display_key(key));
     let advice = match kind {
         ClaimKind::Route | ClaimKind::Domain => "use a different domain or path",
         ClaimKind::Port => "publish a different host port",
@@ -58,7 +58,7 @@ fn conflict_message(kind: ClaimKind, key: &str, owner: &DeploymentName) -> Strin
 }
 
 fn duplicate_message(kind: ClaimKind, key: &str, service: &ServiceName) -> String {
-    let subject = subject_of(kind);
+    let (subject, key) = (subject_of(kind), kind.display_key(key));
     format!(
         "{subject} {key:?} is used twice in this deployment, the second time by service {service}; change or remove \
          one of the two"

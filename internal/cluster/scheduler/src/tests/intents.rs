@@ -241,6 +241,15 @@ fn a_duplicate_within_a_spec_is_not_blamed_on_another_deployment() {
 }
 
 #[test]
+fn a_port_conflict_uses_the_notation_of_docker_only_in_its_message() {
+    let world = World::new(&["a"]);
+    world.apply(shop("one", &[], &[8080]));
+    let error = world.try_apply(shop("two", &[], &[8080])).unwrap_err();
+    assert!(error.message.starts_with("host port \"8080/tcp\" is already used"), "{error}");
+    assert_eq!(error.details["key"], "tcp/8080");
+}
+
+#[test]
 fn a_spec_with_a_duplicate_port_or_route_is_rejected() {
     let world = World::new(&["a"]);
     assert_eq!(code_of(world.try_apply(shop("one", &[], &[8080, 8080]))).0, ErrorCode::PortConflict);

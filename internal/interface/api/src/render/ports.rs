@@ -30,7 +30,7 @@ pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, de
         let before = texts.len();
         texts.extend(nodes.iter().filter_map(|(host, unavailable)| {
             let reason = unavailable.get(&key)?;
-            Some(format!("cannot open port {}/{} on {host}: {reason}", port.protocol.as_str(), port.host_port))
+            Some(format!("cannot open port {}/{} on {host}: {reason}", port.host_port, port.protocol.as_str()))
         }));
         is_unavailable_everywhere |=
             texts.len() > before && nodes.iter().all(|(_, unavailable)| unavailable.contains_key(&key));

@@ -240,7 +240,7 @@ async fn a_deployment_reports_its_ports_that_other_processes_use() {
     assert!(!before.contains_key("ports"), "{before:?}");
     let taken = details("tcp/8081: port in use by another process (nginx)").await;
     let text = taken.get("message").or(taken.get("ports"));
-    assert_eq!(text.unwrap(), "cannot open port tcp/8081 on node-a: port in use by another process (nginx)");
+    assert_eq!(text.unwrap(), "cannot open port 8081/tcp on node-a: port in use by another process (nginx)");
     server.shutdown().await;
 }
 

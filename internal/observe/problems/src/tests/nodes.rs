@@ -214,3 +214,10 @@ fn flapping_node_has_one_problem_that_spans_its_outages() {
     scene.pass(10 * MINUTE);
     assert_eq!(scene.summary(), "");
 }
+
+#[test]
+fn an_unavailable_port_is_shown_in_the_notation_of_docker() {
+    let scene = Scene::new();
+    scene.set_detail("a", "ports", "tcp/8080: address in use");
+    assert_eq!(scene.all()[0].what, "a is impaired (cannot open port 8080/tcp: address in use)");
+}
