@@ -184,7 +184,17 @@ pub fn definition() -> clap::Command {
 
 /// Writes a man page for each command.
 pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
-    clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), directory)
+    let mut command = Cli::command().disable_help_subcommand(true);
+    // Building gives each subcommand its full name, such as `jaco node drain`.
+    command.build();
+    clap_mangen::generate_to(with_usage_as_synopsis(command), directory)
+}
+
+/// Uses the usage line of the help as the man page's synopsis. The default synopsis lists every option without its
+/// value, as if none took one.
+fn with_usage_as_synopsis(mut command: clap::Command) -> clap::Command {
+    let usage = command.render_usage().to_string();
+    command.override_usage(usage.trim_start_matches("Usage: ").to_owned()).mut_subcommands(with_usage_as_synopsis)
 }
 
 /// Parses a complete command line, starting with the executable name.

@@ -209,10 +209,20 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Command::ResticHelper { connect: false } => jaco_backup::helper::serve(std::io::stdin(), raw_output()?)?,
         Command::Freezer { socket } => run_freezer(socket)?,
         Command::Manual { directory } => {
-            clap_mangen::generate_to(Arguments::command().disable_help_subcommand(true), directory)?;
+            let mut definition = Arguments::command().disable_help_subcommand(true);
+            // Building gives each subcommand its full name, such as `jacod restore`.
+            definition.build();
+            clap_mangen::generate_to(with_usage_as_synopsis(definition), directory)?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Uses the usage line of the help as the man page's synopsis. The default synopsis lists every option without its
+/// value, as if none took one.
+fn with_usage_as_synopsis(mut command: clap::Command) -> clap::Command {
+    let usage = command.render_usage().to_string();
+    command.override_usage(usage.trim_start_matches("Usage: ").to_owned()).mut_subcommands(with_usage_as_synopsis)
 }
 
 fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {

@@ -23,6 +23,14 @@ fn the_definition_is_sound() {
 }
 
 #[test]
+fn the_synopsis_of_a_man_page_is_the_usage_line() {
+    let directory = tempfile::tempdir().unwrap();
+    write_manual(directory.path()).unwrap();
+    let page = std::fs::read_to_string(directory.path().join("jaco-node-drain.1")).unwrap();
+    assert!(page.contains("\\fBjaco node drain\\fR [OPTIONS] <HOSTNAME>\n"), "{page}");
+}
+
+#[test]
 fn every_global_flag_works_before_and_after_the_command() {
     let flags = [
         "-o json",
