@@ -37,8 +37,8 @@ says shared inside db 'cat /dumps/note'
 says 'from compose' sql 'SELECT * FROM notes'
 says first redis get key
 inside notes 'test -d /logs'
-exits 7 "would write to jaco-own-$name-dumps" jaco apply -p staging
-exits 7 'would write to /srv/moving-in/logs' jaco apply -p staging -e DUMPS=staging-dumps
+exits 7 "would write to volume jaco-own-$name-dumps" jaco apply -p staging
+exits 7 'would write to host path /srv/moving-in/logs' jaco apply -p staging -e DUMPS=staging-dumps
 says 'No changes' jaco apply --dry-run
 says "$name/$name-dumps" sources
 

@@ -239,10 +239,10 @@ impl ServiceUpdate<'_> {
             let is_database = self.is_database(&data);
             match data.kind {
                 DataKind::Volume | DataKind::MaybeShared if is_database && !exists && !is_global => Some(format!(
-                    "the replicas of {name} do not form a single database: each node has its own copy of {data_name}, \
-                     and replicas on the same node share its files. Run one replica or, if the database handles \
-                     replication itself, give each replica its own volume with a `name:` that contains `{{{{ \
-                     .Replica.Index }}}}`"
+                    "service {name} can run several replicas of a database, but JACO does not replicate {data_name}. \
+                     Replicas on different nodes will have different data, and replicas on the same node can corrupt \
+                     the files that they share. Run one replica or, if the database handles replication itself, give \
+                     each replica its own volume with a `name:` that contains `{{{{ .Replica.Index }}}}`"
                 )),
                 // A new global service, or a new service with placeholders or anonymous volumes, is designed to have
                 // separate data per replica.

@@ -63,9 +63,15 @@ pub(crate) fn reject_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
         if let Some(WrittenData { name: data, .. }) = spec_data.iter().find(is_shared) {
             let name = &spec.name;
             let owner = &other.name;
+            let (kind, unchanged) = if data.starts_with('/') {
+                ("host path", "host paths")
+            } else {
+                ("volume", "the names of external volumes, or of volumes that set `name`")
+            };
             let text = format!(
-                "deployment {name} would write to {data}, which deployment {owner} also writes to; give each its \
-                 own volume or path, for example with an environment variable"
+                "deployment {name} would write to {kind} {data}, which holds the data of deployment {owner}, because \
+                 `-p` does not change {unchanged}. Give {name} its own {kind}: use a variable for it in the compose \
+                 file, and set that with `-e` or `--env-file`"
             );
             return Err(UserError::new(ErrorCode::NameConflict, text).with("name", data).with("owner", owner));
         }

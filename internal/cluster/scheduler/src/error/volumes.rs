@@ -143,9 +143,9 @@ impl From<OneOffError> for UserError {
 /// The error for adding a second replica to a database.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} stores a database in {data}, which JACO does not replicate. A second replica would start empty under \
-     the same DNS name, or run on the same files. Keep one replica or, if the database handles replication itself, \
-     pass --split-data to `jaco scale` or `jaco apply`"
+    "service {service} stores a database in {data}, which JACO does not replicate. A second replica would either \
+     serve an empty database to some clients, or corrupt the data by opening the same files. Keep one replica or, if \
+     the database handles replication itself, pass --split-data to `jaco scale` or `jaco apply`"
 )]
 pub(crate) struct SplitDatabase {
     pub(crate) service: ServiceName,
