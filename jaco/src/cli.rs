@@ -211,7 +211,7 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseExit> {
         ErrorKind::DisplayHelp => ParseExit::Print(help(&error, &words, stdout_screen())),
         ErrorKind::DisplayVersion => ParseExit::Print(format!("{VERSION}\n")),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ParseExit::Usage {
-            error: UserError::new(ErrorCode::Usage, "missing command; run `jaco help` to list the commands"),
+            error: UserError::new(ErrorCode::Usage, usage::missing_input(&error.render().to_string())),
             help: (!requests_json(arguments)).then(|| help(&error, &words, stderr_screen())),
         },
         _ => ParseExit::Usage {

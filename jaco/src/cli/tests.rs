@@ -31,6 +31,15 @@ fn the_synopsis_of_a_man_page_is_the_usage_line() {
 }
 
 #[test]
+fn a_bare_command_asks_for_a_subcommand_only_if_it_has_any() {
+    for line in ["jaco", "jaco node", "jaco backup"] {
+        assert!(usage_error(line).starts_with("missing command"), "{line}");
+    }
+    let error = usage_error("jaco backup configure");
+    assert!(error.starts_with("`jaco backup configure` requires at least one option"), "{error}");
+}
+
+#[test]
 fn every_global_flag_works_before_and_after_the_command() {
     let flags = [
         "-o json",

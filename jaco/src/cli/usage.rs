@@ -66,6 +66,16 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], current_deployment: 
     explanation.unwrap_or_else(|| parser_text(&error.render().to_string()))
 }
 
+/// Explains what a command without any arguments lacks, given its help: a subcommand, or an option if it has no
+/// subcommands.
+pub fn missing_input(help: &str) -> String {
+    let command = command_of(help.lines().find(|line| line.starts_with("Usage:")).unwrap_or_default());
+    if command == "jaco" || help.contains("<COMMAND>") {
+        return "missing command; run `jaco help` to list the commands".to_owned();
+    }
+    format!("`{command}` requires at least one option; run `{command} --help` to list the options")
+}
+
 /// Extracts the command from a usage line, such as `jaco node drain`.
 fn command_of(usage: &str) -> String {
     let words = usage.split_whitespace().skip_while(|word| *word != "jaco");
