@@ -93,9 +93,21 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
         "revision {revision} of {name} was aborted, and revision {} is active again: {}",
         active.revision, aborted.reason
     );
-    let advice = format!("`jaco logs {name} --revision {revision}` shows its logs; the next apply clears this problem");
+    let advice = if failed_before_start(aborted) {
+        "fix the cause and apply again, which clears this problem".to_owned()
+    } else {
+        format!("`jaco logs {name} --revision {revision}` shows its logs; the next apply clears this problem")
+    };
     let since_ms = Some(active.applied_at_ms.max(aborted.started_at_ms));
     Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) })
+}
+
+/// Whether the rollout failed because a container could not be created or started, so that no logs explain the failure.
+fn failed_before_start(rollout: &Rollout) -> bool {
+    let start_errors =
+        [ErrorCode::ImagePullFailed, ErrorCode::DockerError, ErrorCode::BindSourceMissing, ErrorCode::SecretNotFound];
+    let cause = rollout.details.get("cause").and_then(|cause| ErrorCode::parse(cause));
+    cause.is_some_and(|cause| start_errors.contains(&cause)) && !rollout.details.contains_key("exit_code")
 }
 
 fn failed_job(view: &View, job: &Job, deployment: &Deployment, node_problems: &[Problem]) -> Option<Problem> {

@@ -115,6 +115,17 @@ fn rollout_is_not_a_problem_until_it_fails_or_hangs() {
 }
 
 #[test]
+fn aborted_rollout_suggests_the_logs_only_if_the_container_started() {
+    let scene = Scene::new();
+    for (cause, has_logs) in [("container_exited", true), ("image_pull_failed", false), ("docker_error", false)] {
+        let details = [("cause".to_owned(), cause.to_owned())].into();
+        let aborted = Rollout { details, ..rollout(&scene, RolloutState::Aborted) };
+        scene.change::<Deployment>("shop", |shop| shop.outcomes.last_abort = Some(aborted.clone().into()));
+        assert_eq!(scene.all()[0].advice.contains("jaco logs"), has_logs, "{cause}");
+    }
+}
+
+#[test]
 fn rescheduled_replica_is_not_missing_while_its_old_copy_serves() {
     let mut scene = Scene::new();
     let old_copy = scene.cluster.store.view().get::<ReplicaDesired>("shop-db-0").unwrap().to_old_copy().unwrap();
