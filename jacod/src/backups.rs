@@ -101,7 +101,7 @@ impl ClusterFiles for LocalFiles {
 
     fn test_restore<'a>(&'a self, dir: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()> {
         let file = dir.join(STORE_FILE);
-        let data_dir = dir.join("rehearsal");
+        let data_dir = dir.join("dry-run");
         let dry_run = move || {
             std::fs::create_dir(&data_dir).map_err(cannot_write)?;
             let reader = ReaderVersion { version: VERSION, feature_level: FEATURE_LEVEL };
