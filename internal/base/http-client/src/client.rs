@@ -15,7 +15,7 @@ use url::{Position, Url};
 
 use crate::connection::{connect, connect_sequentially, server_name, socket_uri, url_credentials, within};
 use crate::exchange::{Connection, Stream};
-use crate::proxy::{Proxies, proxy_error, tunnel};
+use crate::proxy::{BLOCKED_ADVICE, Proxies, proxy_address, proxy_error, tunnel};
 use crate::retry::retry_after;
 use crate::text::cause;
 
@@ -76,11 +76,18 @@ pub struct Reply {
     /// Empty if the body was too large, timed out or was interrupted. Never show it to users, who could otherwise read
     /// from internal servers (SSRF).
     pub body: Bytes,
+    /// The host and port of the proxy that forwarded a plain HTTP request. The response may be the proxy's own.
+    pub forward_proxy: Option<String>,
 }
 
 impl Reply {
     /// Describes the status without quoting the server, such as `the server returned 404 Not Found`.
     pub fn status_text(&self) -> String {
+        if let Some(proxy) = self.forward_proxy.as_ref().filter(|_| self.status == StatusCode::FORBIDDEN) {
+            return format!(
+                "proxy {proxy} or the server returned 403 Forbidden; if it was the proxy, {BLOCKED_ADVICE}"
+            );
+        }
         let name = self.status.canonical_reason().map(|name| format!(" {name}")).unwrap_or_default();
         let redirect = if self.status.is_redirection() { " (redirects are not followed)" } else { "" };
         format!("the server returned {}{name}{redirect}", self.status.as_u16())
@@ -115,9 +122,15 @@ impl Client {
                 request.headers.insert(AUTHORIZATION, basic.parse().map_err(io::Error::other)?);
             }
             let connection = self.open(&request.url, extra_roots, None).await?;
+            let forward_proxy = connection.forward_proxy.as_ref().map(|proxy| proxy_address(proxy).to_owned());
             let mut response = connection.send(request.into_http()?, REQUEST_TIMEOUT).await?;
             let body = within(BODY_TIMEOUT, response.read(MAX_RESPONSE_BYTES)).await.unwrap_or_default();
-            Ok(Reply { status: response.status, retry_after: retry_after(&response.headers, SystemTime::now()), body })
+            Ok(Reply {
+                status: response.status,
+                retry_after: retry_after(&response.headers, SystemTime::now()),
+                body,
+                forward_proxy,
+            })
         };
         within(REQUEST_TIMEOUT, Box::pin(sent)).await.map_err(|error| NoReply(cause(&error)))
     }

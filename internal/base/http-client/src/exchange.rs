@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::within;
-use crate::proxy::proxy_error;
+use crate::proxy::{AUTHENTICATION_REQUIRED, proxy_error};
 
 /// The maximum size of a response head, and of each chunk of the body. The allocator would retain larger buffers.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -64,7 +64,7 @@ impl Connection {
         let Some(proxy) = self.forward_proxy else { return result };
         match result {
             Ok(response) if response.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
-                Err(proxy_error(&proxy, &io::Error::other("proxy authorization required")))
+                Err(proxy_error(&proxy, &io::Error::other(AUTHENTICATION_REQUIRED)))
             }
             result => result.map_err(|error| proxy_error(&proxy, &error)),
         }

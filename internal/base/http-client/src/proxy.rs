@@ -18,6 +18,12 @@ use crate::text::cause;
 /// Local destinations, which a proxy would resolve to its own host or not at all. In `NO_PROXY` syntax.
 const ALWAYS_DIRECT: &str = "localhost,127.0.0.0/8,::1,::ffff:127.0.0.0/104,0.0.0.0,::,jaco.internal";
 
+/// The reason for a 407 response.
+pub(crate) const AUTHENTICATION_REQUIRED: &str = "the proxy requires authentication (HTTP 407); set valid credentials \
+                                                  in jacod's proxy URL, as in http://USER:PASSWORD@HOST:PORT";
+/// The advice for a server that the proxy may be blocking.
+pub(crate) const BLOCKED_ADVICE: &str = "allow the server in the proxy's rules, or add it to jacod's NO_PROXY";
+
 type HostFilter = dyn Fn(&str) -> bool + Send + Sync;
 
 /// The proxy settings. The default connects directly to every server.
@@ -77,11 +83,27 @@ where
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
-    tunnel.oneshot(server).map_ok(TokioIo::into_inner).map_err(io::Error::other).boxed()
+    tunnel.oneshot(server).map_ok(TokioIo::into_inner).map_err(tunnel_error).boxed()
 }
 
-/// Adds the proxy's host and port to an error. The URI of an `Intercept` contains no credentials.
+/// Explains why the proxy rejected `CONNECT`. hyper-util exports neither its error type nor the response status, so
+/// only the error's text identifies the case.
+fn tunnel_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    match error.to_string().as_str() {
+        "tunnel error: proxy authorization required" => io::Error::other(AUTHENTICATION_REQUIRED),
+        "tunnel error: unsuccessful" => {
+            io::Error::other(format!("the proxy blocks the server or cannot reach it; {BLOCKED_ADVICE}"))
+        }
+        _ => io::Error::other(error),
+    }
+}
+
+/// Returns the proxy's host and port. The URI of an `Intercept` contains no credentials.
+pub(crate) fn proxy_address(proxy: &Intercept) -> &str {
+    proxy.uri().authority().map_or("", |authority| authority.as_str())
+}
+
+/// Adds the proxy's host and port to an error.
 pub(crate) fn proxy_error(proxy: &Intercept, error: &io::Error) -> io::Error {
-    let address = proxy.uri().authority().map_or("", |authority| authority.as_str());
-    io::Error::new(error.kind(), format!("proxy {address}: {}", cause(error)))
+    io::Error::new(error.kind(), format!("proxy {}: {}", proxy_address(proxy), cause(error)))
 }

@@ -47,13 +47,15 @@ impl Notifier for NetworkNotifier {
         Box::pin(async move {
             let url = target.url().map_err(DeliveryError::Rejected)?;
             // A TLS error contains the hostname, which is secret for some services.
-            let no_response =
-                |reason: String| DeliveryError::Retryable(reason.replace(server_name(&url), "the target host"), None);
+            let hide_host = |text: String| text.replace(server_name(&url), "the target host");
+            let no_response = |reason: String| DeliveryError::Retryable(hide_host(reason), None);
             if target.service == Service::Mail {
                 return mail::send(&target, &url, &message).await.map_err(no_response)?;
             }
             let request = http::request(&target, url.clone(), &message).map_err(DeliveryError::Rejected)?;
-            let reply = client.send(request, &target.roots).await.map_err(|error| no_response(error.to_string()))?;
+            let mut reply =
+                client.send(request, &target.roots).await.map_err(|error| no_response(error.to_string()))?;
+            reply.forward_proxy = reply.forward_proxy.map(hide_host);
             http::outcome(target.service, &reply)
         })
     }

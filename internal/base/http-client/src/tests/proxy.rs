@@ -146,9 +146,9 @@ async fn an_https_proxy_is_not_verified_with_the_cas_of_the_destination() {
 async fn a_proxy_failure_names_the_proxy_without_its_credentials() {
     let denied = "HTTP/1.1 407 ann:hunter2\r\ncontent-length: 0\r\n\r\n";
     for (url, response, reason) in [
-        ("https://a.test/", denied, "proxy authorization required"),
-        ("http://a.test/", denied, "proxy authorization required"),
-        ("https://a.test/", "HTTP/1.1 403 Forbidden\r\n\r\n", "unsuccessful"),
+        ("https://a.test/", denied, "requires authentication (HTTP 407); set valid credentials"),
+        ("http://a.test/", denied, "requires authentication (HTTP 407); set valid credentials"),
+        ("https://a.test/", "HTTP/1.1 403 Forbidden\r\n\r\n", "the proxy blocks the server or cannot reach it"),
         ("https://a.test/", "", "unexpected end of file"),
         ("http://a.test/", "", "connection closed"),
     ] {
@@ -157,8 +157,19 @@ async fn a_proxy_failure_names_the_proxy_without_its_credentials() {
         let address = address.to_string();
         let error = tokio::join!(get("http", &address, url, ""), proxy).0.unwrap_err();
         assert!(error.starts_with(&format!("proxy {address}: ")) && error.contains(reason), "{error}");
-        assert!(!error.contains("ann") && !error.contains("hunter2"), "{error}");
+        assert!(!error.replace("cannot", "").contains("ann") && !error.contains("hunter2"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_403_for_a_forwarded_request_names_the_proxy_without_its_credentials() {
+    let (listener, address) = listen().await;
+    let forbidden = "HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n";
+    let proxy = async { respond(&mut listener.accept().await.unwrap().0, forbidden).await };
+    let client = Client::new(settings(&[("ALL_PROXY", &format!("http://ann:hunter2@{address}"))]));
+    let request = Box::pin(client.send(Request::get("http://a.test/".parse().unwrap()), ""));
+    let text = tokio::join!(request, proxy).0.unwrap().status_text();
+    assert!(text.starts_with(&format!("proxy {address} or the server returned 403 Forbidden; ")), "{text}");
 }
 
 #[tokio::test]

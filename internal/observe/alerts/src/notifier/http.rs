@@ -208,6 +208,7 @@ mod tests {
                 status: status.try_into().unwrap(),
                 retry_after: pause.map(Duration::from_secs),
                 body: body.into(),
+                forward_proxy: None,
             };
             format!("{:?}", outcome(service, &reply))
         };

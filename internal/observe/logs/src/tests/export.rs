@@ -36,7 +36,7 @@ struct ServerState {
 struct Server(Arc<Mutex<ServerState>>);
 
 fn reply(status: u16) -> Reply {
-    Reply { status: status.try_into().unwrap(), retry_after: None, body: Default::default() }
+    Reply { status: status.try_into().unwrap(), retry_after: None, body: Default::default(), forward_proxy: None }
 }
 
 fn text(value: Option<AnyValue>) -> String {
