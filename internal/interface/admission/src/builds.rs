@@ -1,5 +1,6 @@
 //! Assigns images to the built services of an apply: the active revision's image if the build inputs are unchanged, or
-//! the image of a finished build, which the client identifies by its ticket.
+//! the image of a finished build, which the client identifies by its ticket (an opaque ID that only the node that ran
+//! the build can resolve).
 //!
 //! The client never supplies a digest, so it can only refer to images that were built for its own deployment.
 
@@ -64,7 +65,8 @@ pub(crate) fn assign_built_images(
         let Some(service) = spec.services.get_mut(name) else { continue };
         let active_service = active.and_then(|active| active.services.get(name));
         if build.is_optional && !request.build {
-            // An image from `--build` is kept like any pinned digest, until a newer one is requested.
+            // This service is built only with `--build`. Keep the image of an earlier `--build`, like any pinned
+            // digest, until `--pull` or `pull_policy: always` requests a newer one.
             let keeps_image = !request.pull && service.pull_policy != PullPolicy::Always;
             let matching = active_service
                 .filter(|active_service| keeps_image && active_service.container.image == service.container.image);
@@ -119,8 +121,8 @@ pub(crate) fn assign_built_images(
     Ok(needed)
 }
 
-/// Returns the deployment's image with this fingerprint. It is taken from `build` if that is given, and otherwise from
-/// the active revision.
+/// Returns the deployment's image with this fingerprint (a hash of the build inputs). It is taken from `build` if that
+/// is given, and otherwise from the active revision.
 pub fn find_image(
     view: &View,
     deployment: &DeploymentName,

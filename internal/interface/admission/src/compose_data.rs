@@ -1,4 +1,5 @@
-//! Prevents a first apply from starting on empty volumes when Docker Compose has volumes for the same project.
+//! Prevents the first apply of a deployment from starting its services on empty volumes when Docker Compose has volumes
+//! for the same project.
 
 mod conflicts;
 mod dry_run;
@@ -36,8 +37,8 @@ const MIGRATE_AGAIN_HINT: &str = "repeat the migration as described in the guide
 pub(crate) struct FoundData {
     /// The volumes that the client must copy.
     pub(crate) volumes: Vec<ComposeVolume>,
-    /// For a dry run: the view as it will be after the copies, so that the plan shows the nodes where the services will
-    /// start.
+    /// For a dry run: the cluster state as it will be after the volumes are copied, so that the plan shows the nodes
+    /// where the services will start.
     pub(crate) after_copies: Option<View>,
     pub(crate) images: RunningImages,
     pub(crate) remarks: Vec<v1::Remark>,
@@ -84,7 +85,7 @@ fn check_unresponsive_node(
 
 /// Returns the names that the Compose project may have had, most likely first.
 fn candidate_projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
-    // A typo in the given name must not import another project's data.
+    // If the user named the project, try no other name: a typo must not import another project's data.
     let is_chosen = request.is_compose_project_chosen && !request.compose_project.is_empty();
     if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];
@@ -126,7 +127,8 @@ fn check_volume_scope(identity: &str, scope: &DeploymentLimit, volumes: &[Compos
     ))
 }
 
-/// Evaluates a first apply. A volume in the spec is renamed if its name conflicts with a Compose volume.
+/// Decides which Compose volumes a first apply must copy, and whether it may proceed. A volume in the spec is renamed
+/// if its name conflicts with a Compose volume.
 fn evaluate(
     view: &View,
     requester: &Requester,
@@ -187,7 +189,8 @@ fn decide(
     let unmatched =
         unmatched_volumes(spec, &candidate_projects(spec, request), findings.project_volumes.clone(), volumes);
     if choice != ComposeData::Leave && volumes.is_empty() && !unmatched.is_empty() && !has_data(view, spec) {
-        // A service that declares no volumes may still have data, depending on its image.
+        // Warn even if the spec has no volume that would start empty: a service that declares no volumes may still have
+        // data, depending on its image.
         if choice == ComposeData::Unspecified && empty.is_empty() {
             return Ok(Some(unmatched_message(&unmatched)));
         }
@@ -234,8 +237,8 @@ pub(crate) fn query(
 /// Admits or rejects the apply based on the results of [`query`]. Renames each volume of the spec that has the name of
 /// a Docker Compose volume.
 ///
-/// Errors: those of [`check_volume_scope`]; `data_choice_needed`, which is only a warning in a dry run without a
-/// choice.
+/// Errors: those of [`check_volume_scope`]; `data_choice_needed`, which is only a warning in a dry run with neither
+/// `--copy-compose-data` nor `--empty-compose-data`.
 pub(crate) fn admit(
     view: &View,
     requester: &Requester,

@@ -47,7 +47,8 @@ pub struct Admission {
 /// The queries that the API must run before an apply can be decided.
 #[derive(Debug, Default)]
 pub struct Queries {
-    /// The archives to compare, by project path.
+    /// The seeded volumes (volumes initialized from project files) whose old and new files must be compared, by path in
+    /// the project.
     pub seeds: BTreeMap<String, SeedConflict>,
     /// The request for Docker Compose's volumes, to be sent to all nodes.
     pub compose_volumes: Option<v1::ComposeVolumesRequest>,
@@ -75,7 +76,7 @@ pub struct QueryResults {
 
 /// An admitted apply.
 pub struct Admitted {
-    /// The request.
+    /// The apply request.
     pub request: v1::ApplyRequest,
     /// The complete spec, except for the digests of images from registries.
     pub spec: DeploymentSpec,
@@ -94,7 +95,8 @@ pub struct Admitted {
 }
 
 impl Admission {
-    /// Parses the manifests, confines a preview, and checks that the caller may use everything that the spec names.
+    /// Parses the manifests, applies the restrictions for a preview (a temporary copy of a deployment), and checks that
+    /// the caller may use everything that the spec names.
     pub fn authorize(
         view: View,
         requester: Requester,

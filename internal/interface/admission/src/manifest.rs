@@ -11,7 +11,7 @@ use jaco_types::{DeploymentSpec, ErrorCode, ServiceSpec, UserError};
 /// The daemon's limits on a deployment.
 #[derive(Debug)]
 pub struct ManifestLimits {
-    /// Maximum size of each of the two files.
+    /// Maximum size of `jaco.yaml` and of the compose file, each.
     pub max_bytes: usize,
     /// Maximum number of replicas of all services together.
     pub max_replicas: u64,
@@ -27,7 +27,8 @@ pub struct Resolved {
     pub remarks: Vec<v1::Remark>,
 }
 
-/// Parses the request's two files. The error describes the first problem, and its details list all of them.
+/// Parses the request's `jaco.yaml` and compose file. The error describes the first problem, and its details list all
+/// of them.
 pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Resolved, UserError> {
     for (name, text) in [("jaco.yaml", &request.jaco_yaml), ("compose.yaml", &request.compose_yaml)] {
         check_size(name, text.len(), limits.max_bytes)?;

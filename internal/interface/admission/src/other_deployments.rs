@@ -29,7 +29,7 @@ fn written_data(spec: &DeploymentSpec) -> Vec<WrittenData> {
         for mount in &service.container.mounts {
             let Mount::Volume { source, read_only: false, .. } = mount else { continue };
             data.push(filled(spec.engine_volume(source)));
-            // Placeholders are not expanded in volume options.
+            // Use the host path as written, because placeholders are not expanded in volume options.
             let bound_path = spec.volumes.get(source).and_then(|volume| volume.bound_path.clone());
             data.extend(bound_path.map(|path| WrittenData { pattern: path.clone(), name: path }));
         }
@@ -37,8 +37,8 @@ fn written_data(spec: &DeploymentSpec) -> Vec<WrittenData> {
     data
 }
 
-/// Substitutes the deployment and service placeholders. The others become markers, because they take the same values in
-/// every deployment.
+/// Replaces the placeholders for the deployment and service names with their values. Other placeholders, such as
+/// `.Replica.Index`, become fixed markers, because they take the same values in every deployment.
 fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> String {
     let marker = |placeholder: Placeholder| format!("<{placeholder:?}>");
     Placeholder::expand(text, |placeholder| match placeholder {

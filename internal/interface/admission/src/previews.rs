@@ -1,5 +1,5 @@
-//! Rejects a new preview whose name already has data on a node. Deleting the preview would delete that data, and the cluster state may
-//! have no record of the volume.
+//! Rejects a new preview (a temporary copy of a deployment) if a node has volumes from an earlier deployment with the
+//! same name. Deleting the preview would delete that data, and the cluster state may have no record of the volume.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(crate) fn is_new(view: &View, spec: &DeploymentSpec) -> bool {
     spec.preview.is_some() && view.get::<Deployment>(spec.name.as_str()).is_none()
 }
 
-/// Returns the nodes that have no volume under the name of a new preview.
+/// Returns the nodes that have no volume of a deployment with the new preview's name.
 ///
 /// Errors: `conflict` if a node has one.
 pub(crate) fn nodes_without_data(
@@ -24,14 +24,15 @@ pub(crate) fn nodes_without_data(
     let name = &spec.name;
     let mut nodes = BTreeSet::new();
     for (node, response) in volumes {
-        // A node that is down must not block the previews of all pull requests. It checks for leftover volumes itself
-        // when it returns.
+        // Skip a node that did not respond, so that it does not block the previews of all pull requests. The node
+        // checks for leftover volumes itself when it returns.
         let Ok(listed) = response else { continue };
         let Some(leftover) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
             nodes.insert(node.id);
             continue;
         };
-        // The node is about to delete the volumes of an ended preview, and the apply reports that.
+        // Ignore the volumes of an ended preview: the node is about to delete them, and the apply reports that
+        // separately.
         if view.preview(name).is_none() {
             let text = format!(
                 "an earlier deployment named {name} left the volume {} on {}; remove it with `jaco volume remove`, \

@@ -1,4 +1,5 @@
-//! Adds the project files and secrets that the client has sent to the spec of an apply.
+//! Adds the project files (bind mounts with relative paths) and secrets that the client has sent to the spec of an
+//! apply.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,8 @@ impl SeededVolume {
     ) -> Result<Option<Self>, UserError> {
         let key = volume_key(path)?;
         let copies = view.copies_of(&volume_name(deployment, &key, &VolumeSpec::default()));
-        // An outdated copy counts if it is the only one with data, because `volume use` can reactivate it.
+        // Prefer a current copy of the volume. Use an outdated copy if it is the only one with data, because
+        // `jaco volume use` can reactivate it.
         let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_superseded(), copy.generation));
         let services = view.active_spec(deployment).into_iter().flat_map(|spec| spec.services.values());
         let seeded = services.map(|service| &service.container).find(|container| container.seeds.contains_key(&key));
@@ -97,8 +98,9 @@ impl SeededVolume {
     }
 }
 
-/// Converts a reseed for nodes below feature level 7. They merge any seed that they receive, and would compute a
-/// different hash for a spec with a choice.
+/// Converts the seed settings for a cluster below feature level 7, whose nodes do not know `--merge-files` and
+/// `--keep-files`. They merge any seed that they receive, and would compute a different hash for a spec that records
+/// the choice.
 fn without_choice(reseed: Reseed) -> Reseed {
     let seed = if reseed.choice == Some(SeedChoice::Keep) { None } else { reseed.seed };
     Reseed { seed, choice: None, declined: reseed.declined }
@@ -134,7 +136,8 @@ fn warning(path: &str, text: String) -> v1::Remark {
     jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error)
 }
 
-/// A seeded volume that containers write to, and for which the client has sent a different archive without a merge policy.
+/// A seeded volume that containers write to, and for which the client has sent a different archive without choosing
+/// whether to merge it (`--merge-files`, `--keep-files`, or `seeds` in `jaco.yaml`).
 #[derive(Debug)]
 pub struct SeedConflict {
     /// The archive that was sent last.

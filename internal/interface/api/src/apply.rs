@@ -15,7 +15,8 @@ use crate::caller::Identity;
 use crate::request_id::request_id;
 use crate::{Api, diff, render};
 
-/// Larger archives count as different without a comparison, which would delay the apply.
+/// Archives of project files above this size count as changed without being compared, because the comparison would
+/// delay the apply.
 const MAX_COMPARED_BYTES: u64 = 256 << 20;
 
 impl Api {
@@ -142,8 +143,8 @@ impl Api {
         })
     }
 
-    /// Commits a change, and computes its diff on the same thread, so that a committed change cannot time out in a
-    /// queue.
+    /// Commits a change, and computes its diff on the same thread, so that the call cannot time out waiting for another
+    /// thread after the change was committed.
     pub(crate) async fn commit_revision(
         &self,
         view: &View,

@@ -210,7 +210,8 @@ impl Api {
             let parts = api.parts();
             let store = |tag: String| async move {
                 let image = parts.containers.store_image(&tag).await?;
-                // The apply checks this again, but its deadline is too short to replicate a large image.
+                // Replicate the image to a quorum now. The apply checks this again, but its deadline is too short to
+                // replicate a large image.
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
             };
             let building = async {

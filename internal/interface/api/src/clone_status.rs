@@ -22,8 +22,8 @@ pub fn clone_error(original: &str) -> UserError {
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
 
-/// Returns the problem that `doctor` shows on a node whose new address no peer has confirmed, which would otherwise
-/// look like a mesh failure. Only the affected node has this finding.
+/// Returns the problem that `jaco doctor` shows on a node whose new address no peer has confirmed, which would
+/// otherwise look like a failure of the WireGuard mesh. Only the affected node can detect this problem.
 pub(crate) fn unconfirmed(findings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
     let (key, text) = unconfirmed_detail();
     findings.iter().any(|(_, finding)| *finding == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))
@@ -33,8 +33,8 @@ fn unconfirmed_detail() -> (&'static str, String) {
     ("unconfirmed", format!("the node has {UNCONFIRMED_MESSAGE}"))
 }
 
-/// Returns the node status details that follow from the node's sequence number record and from what other hosts
-/// reported to this node.
+/// Returns the entries of a node's status that report a clone or a snapshot restore. They come from the node's
+/// `NodeMark` record, and from what other hosts reported to this node.
 pub(crate) fn details(view: &View, findings: &[(NodeId, SelfCheckFinding)], node: &Node) -> Vec<(String, String)> {
     let record = view.get::<NodeMark>(&node.id.to_string());
     let hostname = node.hostname.as_str();

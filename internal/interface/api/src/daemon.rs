@@ -165,7 +165,7 @@ pub trait Containers: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<ResponseStream<v1::ExecResponse>, UserError>>;
 }
 
-/// Provides access to this node's mesh and ingress.
+/// Provides access to this node's WireGuard mesh and ingress (the built-in reverse proxy).
 pub trait NodeNetwork: Send + Sync + 'static {
     /// Measures the path to every other node. With `quick`, skips the throughput test.
     fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
@@ -176,7 +176,7 @@ pub trait NodeNetwork: Send + Sync + 'static {
         request: v1::TryConnectionRequest,
     ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
 
-    /// Waits, with a timeout, until the ingress has applied this log index.
+    /// Waits, with a timeout, until the ingress has applied the routes as of this Raft log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
     /// Waits up to `timeout` until the ingress has no in-flight requests to a container on another node.

@@ -59,7 +59,8 @@ where
         let services = self.authorizer.layer(self.services.clone()).map_request(with_credentials_of(&request));
         let services = InProcessServices::new(services);
         Either::Left(Box::pin(async move {
-            // A browser with a client certificate would also send it with cross-site form submissions.
+            // Reject requests from browsers. A browser with a client certificate would also send it with cross-site
+            // form submissions.
             if request.headers().contains_key(header::ORIGIN) {
                 let text = "the API port does not accept requests from browsers; run `jaco ui` to open the dashboard";
                 return Ok(jaco_web::error_response(

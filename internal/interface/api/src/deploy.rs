@@ -48,14 +48,15 @@ impl Deploy for Api {
             let mut image_remarks = Vec::new();
             // If planning failed, the rollback itself reports the error.
             if let Ok(planned) = &planned {
-                // A retried request gets its original response, regardless of which revision another rollback would
-                // select.
+                // Skip these checks for a retried request. It gets its original response, regardless of which revision
+                // another rollback would select.
                 let is_retry = id.is_some_and(|id| view.commit_of(&id).is_some());
                 if !is_retry {
                     check_volume_names(&view, &planned.after).map_err(|error| caller.redact_owner(error))?;
                     image_remarks = self.compare_images(&view, &planned.after).await;
                 }
-                // After a restore, the history is complete, but only the latest revisions have their images.
+                // Make sure that a quorum has the target revision's images. After a restore from a backup, the history
+                // is complete, but only the latest revisions have their images.
                 if !request.dry_run {
                     self.replicate_images(&view, &planned.after).await?;
                 }
@@ -209,8 +210,8 @@ impl Deploy for Api {
     }
 }
 
-/// Rejects a scale operation that would split a database, or whose new replicas would use another deployment's volumes.
-/// Returns its warnings. The change itself reports any other errors.
+/// Rejects a scale operation that would add a second replica to a single-replica database, or whose new replicas would
+/// use another deployment's volumes. Returns its warnings. The change itself reports any other errors.
 fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Result<Vec<v1::Remark>, UserError> {
     if !matches!(command.change, ServiceChange::Scale(_)) {
         return Ok(Vec::new());

@@ -104,7 +104,8 @@ pub(crate) fn issue_link(
     }
     let mut transaction = Transaction::new(identity);
     check_domain_unchanged(&mut transaction, view);
-    // This node's clock may be ahead. The cluster time comes from the leader, and can only lag.
+    // Delete only records that have also expired by the cluster time, because this node's clock may be ahead. The
+    // cluster time comes from the leader, and can only lag.
     let has_ended_in_cluster_time =
         |login: &&DashboardLogin| login.expires_at_ms <= view.now_ms() || token_of(view, login).is_err();
     for login in ended.into_iter().filter(has_ended_in_cluster_time) {

@@ -72,7 +72,7 @@ impl Api {
         if nodes.iter().all(|node| !node.has_logs && node.error.is_empty()) {
             check_exists(&view, &request.deployment, &request.service)?;
         }
-        // Purge again, because replicated log lines may have been in transit to a node that had already purged.
+        // Purge a second time, because copies of log lines may have been in transit to a node that had already purged.
         for (node, second_pass) in
             nodes.iter_mut().zip(self.call_all_nodes(&view, request).await.into_iter().map(purged))
         {

@@ -15,7 +15,7 @@ use crate::node_requests::NodeHandler;
 use crate::read::{check_service, find_deployment};
 use crate::response_stream::{RpcResult, respond};
 
-/// The audit events that may explain a step in a time series.
+/// The audit events that may explain a sudden change in a usage chart.
 const CHANGE_EVENTS: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "start"];
 
 #[tonic::async_trait]
@@ -63,8 +63,9 @@ impl Api {
         caller: &Identity,
     ) -> Result<v1::UsageHistory, UserError> {
         let deployments = if request.deployment.is_empty() {
-            // An empty list would select all deployments, so an entry for previews is kept even though no time series
-            // has that name.
+            // For a scoped token, list its deployments and previews. Keep the scope entry that stands for all previews
+            // of a deployment, although no time series has that name, because an empty list would select all
+            // deployments.
             let previews = view.list::<jaco_types::Preview>().map(|preview| &preview.name);
             let previews = previews.filter(|name| caller.deployments.original_of(name).is_some());
             caller.deployments.entries().into_iter().chain(previews.map(ToString::to_string)).collect()

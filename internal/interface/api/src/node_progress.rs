@@ -55,8 +55,8 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
         from: moved.from.to_string(),
         to: moved.to.to_string(),
     });
-    // The leader records a rescheduled replica shortly after it has moved, by which time the client may have stopped
-    // waiting.
+    // Also list replicas that have moved but are not recorded as moved yet. The leader records a move shortly
+    // afterward, by which time the client may have stopped waiting.
     let unrecorded = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
         let replica = view
             .get::<ReplicaDesired>(id.as_str())

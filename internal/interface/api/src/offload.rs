@@ -1,7 +1,7 @@
 //! Runs CPU-bound work on the blocking pool.
 //!
-//! Parsing, comparing, encrypting or redacting a large manifest can take longer than the leader's lease. On the
-//! runtime's worker threads, that would delay Raft heartbeats and cause an election.
+//! Parsing, comparing, encrypting or redacting a large manifest can take longer than the leader's lease. On Tokio's
+//! worker threads, that would delay Raft heartbeats and cause an election.
 //!
 //! `block_in_place` is not an alternative: it lets a worker thread exit, which sends the parent-death signal to the
 //! builds that it started.
@@ -44,8 +44,7 @@ impl Api {
         run_blocking(&self.inner.change_permits, move || {
             Handle::current().block_on(async {
                 tokio::select! {
-                    // Check for cancellation first, because a timer panics if it is polled after the runtime has shut
-                    // down.
+                    // Check for cancellation first, because a timer panics if it is polled after Tokio has shut down.
                     biased;
                     () = cancellation.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was canceled")),
                     outcome = change(&deployments) => outcome,

@@ -46,7 +46,7 @@ impl InternalApi {
         InternalApi { parts: Arc::new(parts), daemon: None, sessions: None }
     }
 
-    /// Enables node sessions on the service.
+    /// Enables sessions, the heartbeat streams that other nodes open to the leader.
     #[must_use]
     pub fn with_sessions(self, sessions: SessionTable) -> Self {
         InternalApi { sessions: Some(sessions), ..self }

@@ -77,7 +77,7 @@ impl Api {
         pinning: PinMode,
         running: &RunningImages,
     ) -> Result<Pinned, UserError> {
-        // These steps hash every service.
+        // Use the blocking pool, because these steps hash every service.
         let (view, mut pinned) = (view.clone(), spec.clone());
         let tags = {
             let (view, spec) = (view.clone(), spec.clone());

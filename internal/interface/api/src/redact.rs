@@ -54,8 +54,8 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
     redacted
 }
 
-/// Returns `jaco.yaml`, redacted for this reader. Only the control socket sees route secrets. Comments may contain
-/// secrets, so they are removed for viewers.
+/// Returns `jaco.yaml`, redacted for this reader. Only the control socket sees the values that [`hide_route_secrets`]
+/// hides. Comments may contain secrets, so they are removed for viewers.
 pub(crate) fn jaco(text: &str, reader: Reader, has_secrets: bool) -> String {
     match reader {
         Reader::Socket => text.to_owned(),
@@ -77,7 +77,8 @@ pub(crate) fn changes(mut changes: v1::Diff, reader: Reader) -> v1::Diff {
     changes
 }
 
-/// Hides the values of `basic_auth` and `request.set`, and of `x-` keys, which may hold their anchors.
+/// Hides the values of `basic_auth`, `request.set`, `pre_backup` and `command`. Also hides the values of `x-` keys,
+/// which may hold YAML anchors that those keys refer to.
 fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
     match &mut node.value {
         Value::Scalar(scalar) if is_secret => HIDDEN.clone_into(&mut scalar.text),

@@ -69,7 +69,7 @@ impl Sandboxes for Api {
         let request = request.into_inner();
         let found = respond(async { self.parts().sandboxes()?.find(&request.replica_id, &caller.requester()).await });
         let sandbox = found.await?.into_inner();
-        // Ingress and build logs do not belong to the sandbox.
+        // Search only the container's output, because ingress and build logs do not belong to the sandbox.
         let search =
             request.search.map(|search| v1::LogSearch { sources: Vec::new(), includes_removed: true, ..search });
         let deployment = sandbox.deployment.into();

@@ -23,7 +23,8 @@ impl Api {
     ) -> Result<(), UserError> {
         let parts = self.parts();
         let id = request_id(id)?;
-        // A change that appears to have no effect is not proposed, so the view must be current.
+        // Wait until this node's state is current. On stale state, a change could appear to have no effect, and would
+        // then not be proposed.
         parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         change
             .commit(
@@ -56,8 +57,8 @@ impl Secrets for Api {
                 must_exist: request.must_exist,
             };
             let api = self.clone();
-            // The value is committed while the permit is held, so that a call that times out in the queue changes
-            // nothing.
+            // Commit the value inside `offload_change`, so that a call that times out while it waits for its turn
+            // changes nothing.
             let restart = self.offload_change(async move |deployments| {
                 api.change_record(change, &caller, request.request_id).await?;
                 deployments.restart_for_secret(&name, &caller.requester()).await

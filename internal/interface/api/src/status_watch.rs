@@ -42,7 +42,8 @@ impl Api {
         let permit = self.call_limits().watches.take(caller)?;
         let watcher = self.parts().store.watch_client(WatchFrom::Now);
         let mut watcher = watcher.map_err(|error| error.user_error())?;
-        // A watcher starts with the current state, and the first status is at least as recent.
+        // Discard the watcher's first event, which is the current state. The status that is read below is at least as
+        // recent.
         watcher.try_next();
         let mut first = self.read_status(&request, caller).await?;
         let sent = Digest::of(&mut first);

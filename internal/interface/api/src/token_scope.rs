@@ -1,4 +1,4 @@
-//! Provides the helpers with which handlers restrict a scoped token to its deployments.
+//! Provides the helpers with which handlers restrict a scoped token to the deployments that it was issued for.
 //!
 //! The table in [`crate::access::calls`] specifies which helper each handler uses: [`Identity::check_deployment`] for a
 //! deployment that the request names, or [`Api::view_for`] for a list or a search.

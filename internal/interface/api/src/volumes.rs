@@ -27,7 +27,7 @@ impl Volumes for Api {
         let caller = operator(&request)?;
         let view = self.view_for(&caller).map_err(|error| to_status(&error))?;
         let mut list = self.list_copies(&view).await;
-        // The nodes report everything they have, and host paths belong to no deployment.
+        // Filter by the caller's scope. The nodes report all their volumes, and host paths belong to no deployment.
         for volumes in [&mut list.volumes, &mut list.replaced, &mut list.paths] {
             volumes.retain(|volume| caller.deployments.allows(&volume.deployment));
         }

@@ -36,8 +36,8 @@ impl ServiceBuild {
     }
 }
 
-/// Removes the builds from the spec and returns them in dependency order. Below the feature level for named contexts,
-/// the base images that the client detected are ignored.
+/// Removes the builds from the spec and returns them in dependency order. Unless every node supports named build
+/// contexts (`has_named_contexts`), the base images that the client detected are ignored.
 pub(super) fn take_in_order(
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,

@@ -59,7 +59,8 @@ pub(super) fn describe_by_project(volumes: &[ComposeVolume]) -> String {
     Vec::from_iter(descriptions.take(MAX_PROJECTS).chain(rest)).join(", ")
 }
 
-/// Returns the other deployments, including deleted ones, that have written to a volume's destination.
+/// Returns the other deployments, including deleted ones, that have written to the volume that this Compose volume
+/// would be copied to.
 fn other_writers<'v>(view: &'v View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Vec<&'v DeploymentName> {
     let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
     let writers = copies.flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
@@ -123,7 +124,8 @@ pub(super) fn unmatched_message(unmatched: &[ComposeVolume]) -> String {
     )
 }
 
-/// Returns the reason why an apply with this choice must not proceed, if any.
+/// Returns the reason why the apply must not proceed, if any. It depends on whether the user passed
+/// `--copy-compose-data`, `--empty-compose-data` or neither.
 pub(super) fn find_conflict(
     view: &View,
     spec: &DeploymentSpec,
@@ -152,7 +154,8 @@ pub(super) fn find_conflict(
         !existing_data(view, spec, volume, &copy.engine_name).is_empty()
     };
     let projects = candidate_projects(spec, request);
-    // Otherwise a typo in a name would start the services on an earlier copy.
+    // If the user named the project or the node, it must have Compose volumes. Otherwise a typo in the name would start
+    // the services on data that was copied earlier.
     let has_explicit_source = request.is_compose_project_chosen || !request.compose_node.is_empty();
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
@@ -160,7 +163,8 @@ pub(super) fn find_conflict(
             select(&|volume, copy| is_copied(copy) || has_existing_data(volume, copy)).map(existing_data_message)
         }
         ComposeData::Unspecified => {
-            // Matching names do not prove that the two projects used the same volume.
+            // Report a conflict if another deployment has written to a volume with the same `name:`. Matching names do
+            // not prove that the two projects used the same volume.
             if let Some(selected) =
                 select(&|volume, _| is_matched_by_name(volume) && !other_writers(view, spec, volume).is_empty())
             {
@@ -199,7 +203,8 @@ pub(super) fn find_conflict(
                      any other containers that use these volumes"
                 ));
             }
-            // An earlier attempt may have copied from another node.
+            // Look for copies on other nodes too, because an earlier apply may have copied the volume from a different
+            // node.
             let has_copy_on_other_node = |destination: &v1::VolumeOnNode| {
                 let is_replaced = |copy: &VolumeCopy| {
                     let mut destinations = volumes.iter().filter_map(|volume| volume.copy.as_ref());

@@ -1,5 +1,5 @@
-//! Prefixes the Docker name of a volume with `name:` if a Compose volume already has that name, and keeps the prefix in
-//! later applies. Does no I/O.
+//! Handles a volume whose `name:` is already taken by a Docker Compose volume: adds a prefix to its Docker name, and
+//! keeps that prefix in later applies. Does no I/O.
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;

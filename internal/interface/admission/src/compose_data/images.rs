@@ -11,8 +11,8 @@ use jaco_types::{DeploymentSpec, ErrorCode, ImageInfo, UserError};
 /// For each tag, the digest that each host reports.
 pub(super) type ReportedDigests = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The images that Compose runs for each tag. A tag with no digest or several digests is listed only if a stateful
-/// service uses it.
+/// The images that Compose runs for each tag. A tag with exactly one digest is always listed. A tag with no digest or
+/// several digests is listed only if a stateful service uses it.
 #[derive(Debug, Default)]
 pub struct RunningImages(BTreeMap<String, RunningImage>);
 
@@ -24,8 +24,9 @@ struct RunningImage {
 }
 
 impl RunningImages {
-    /// If there are `volumes` to copy, only their hosts are considered: the hosts with volumes of the tag's services,
-    /// or else of the project.
+    /// Collects the digests that the hosts reported. If there are `volumes` to copy, only some hosts count for a tag:
+    /// those with volumes of the services that use the tag or, if these services have none, those with any of
+    /// `volumes`.
     pub(super) fn new(spec: &DeploymentSpec, reported: ReportedDigests, volumes: &[ComposeVolume]) -> Self {
         let mut images = BTreeMap::new();
         for (tag, mut by_host) in reported {
@@ -61,7 +62,8 @@ impl RunningImages {
             let kept_message = format!("{tag} stays on the image that it ran under Docker Compose");
             match (Vec::from_iter(hosts.keys()).as_slice(), &mut *lookup) {
                 ([digest], Ok(found)) if found.digest == **digest => {}
-                // The architectures of the newer image are the best estimate.
+                // Replace only the digest. The architectures of the registry's newer image are the best estimate for
+                // the old one.
                 ([digest], Ok(found)) => {
                     found.digest.clone_from(digest);
                     remark(
@@ -69,7 +71,8 @@ impl RunningImages {
                         format!("{kept_message}; run `jaco apply --pull` to use the current registry image"),
                     );
                 }
-                // A failed lookup is expected for a stateless service, because each node may have built its own image.
+                // Ignore a failed registry lookup for a stateless service, because each node may have built its own
+                // image.
                 ([_], Err(_)) if !has_data => {}
                 ([digest], Err(reason)) => {
                     remark(

@@ -177,7 +177,8 @@ fn is_recreated(view: &View, spec: &DeploymentSpec) -> bool {
     view.version::<RevisionCounter>(spec.name.as_str()).is_some() && has_data(view, spec)
 }
 
-/// Returns whether the first apply's choice to copy or leave Compose data still applies to every volume.
+/// Returns whether a deployment that was deleted and is applied again has kept all its volumes. If so, the earlier
+/// choice of `--copy-compose-data` or `--empty-compose-data` still applies.
 pub(super) fn is_choice_valid_for_all(view: &View, spec: &DeploymentSpec) -> bool {
     let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
     is_recreated(view, spec)
@@ -185,8 +186,8 @@ pub(super) fn is_choice_valid_for_all(view: &View, spec: &DeploymentSpec) -> boo
             .all(|key| !spec.is_self_contained_volume(key) || view.copies_of(&spec.engine_volume(key)).next().is_some())
 }
 
-/// Returns whether the first apply's choice to copy or leave Compose data still applies to this volume. Only removing a
-/// named volume invalidates it, because an empty anonymous volume is removed automatically.
+/// Like [`is_choice_valid_for_all`], for one volume. An anonymous volume need not exist anymore, because JACO removes
+/// empty ones automatically.
 pub(super) fn is_choice_valid(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
     let is_kept = volume.copy.as_ref().is_some_and(|copy| view.copies_of(&copy.engine_name).next().is_some());
     is_recreated(view, spec) && (is_kept || volume.key.is_empty())

@@ -18,7 +18,7 @@ pub(crate) struct Findings {
     pub(super) from_directory: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that share a key with the spec.
     pub(super) with_same_key: Vec<(String, ComposeVolume)>,
-    /// Contains an entry for every tag that was queried.
+    /// The image digests that Compose runs. Contains an entry for every tag that was queried.
     pub(super) digests: ReportedDigests,
     /// The nodes that did not respond.
     pub(super) unresponsive: Vec<Node>,
@@ -65,7 +65,7 @@ impl Findings {
             volume.project != spec.name.as_str() && !names.contains(&volume.name)
         };
         self.from_directory.extend(self.project_volumes.extract_if(.., is_foreign));
-        // Docker may have another deployment's private image under the same tag.
+        // Discard the digests, because Docker may have another deployment's private image under the same tag.
         self.digests.values_mut().for_each(BTreeMap::clear);
         self.is_scoped = true;
     }
@@ -83,7 +83,8 @@ pub(super) fn query(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::Co
         };
         query.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));
     }
-    // `-p` names the project explicitly, and is used to start a second one from the same files.
+    // Do not search for similar projects with `-p` (`is_second`). That flag names the project explicitly, and is used
+    // to start a second one from the same files.
     if !request.is_second && request.compose_data() != ComposeData::Leave {
         query.folders.extend(request.compose_folders.iter().take(2).cloned());
         query

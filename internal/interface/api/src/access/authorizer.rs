@@ -141,8 +141,8 @@ impl Authorizer {
 
     /// Authenticates the caller and checks it against the rule.
     fn authorize_caller(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
-        // This rule requires no certificate, so an invalid one is ignored: a removed node may present its old one when
-        // it rejoins.
+        // `Rule::Anyone` requires no certificate, so an invalid one is ignored: a removed node may present its old one
+        // when it rejoins.
         if rule == Rule::Anyone && matches!(credentials, Credentials::Certificate(_) | Credentials::Nothing) {
             return Ok(self.identify_caller(credentials).unwrap_or(Caller::Anonymous));
         }
@@ -196,12 +196,13 @@ impl Authorizer {
             return response;
         }
         let (head, body) = response.into_parts();
-        // An error response consists only of headers, and must not get a second status.
+        // Do not track a response without a body. It is an error whose status is in the headers, and closing it would
+        // send a second status.
         let is_stream = call.streams_response && !http_body::Body::is_end_stream(&body);
         let open_response = OpenResponse::new(call.credentials, call.rule, body, permit);
         if is_stream {
             self.inner.streams.add(&open_response);
-            // The caller may have lost its permissions while the handler was opening the stream.
+            // Check again, because the caller may have lost its permissions while the handler was opening the stream.
             self.close_if_unauthorized(&open_response);
         }
         http::Response::from_parts(head, open_response.into_body())
@@ -212,7 +213,8 @@ impl Authorizer {
         let caller = self.authorize_caller(credentials, rule)?;
         let is_operator = matches!(caller, Caller::Operator(_));
         if is_operator && self.inner.quorum.is_partitioned() {
-            // Not `no_leader`: the client would keep reopening the stream, only to have it closed immediately.
+            // Return `quorum_lost`. After `no_leader`, the client would keep reopening the stream, only to have it
+            // closed immediately.
             return Err(UserError::new(
                 ErrorCode::QuorumLost,
                 "closing the stream: this node lost contact with the leader and cannot verify that this identity is \

@@ -16,9 +16,9 @@ pub(crate) enum Rule {
     /// Viewers, but only on a node that has a leader, because otherwise it may have missed a revocation. Used for logs
     /// and dashboard logins.
     WithLeader,
-    /// Every role, including `sandbox`. Otherwise like [`Rule::Read`].
+    /// Every role, including `sandbox`. In all other respects like [`Rule::Read`].
     ReadOwn,
-    /// Every role, including `sandbox`. Otherwise like [`Rule::WithLeader`].
+    /// Every role, including `sandbox`. In all other respects like [`Rule::WithLeader`].
     OwnWithLeader,
     /// The `sandbox` role, and deployers.
     UseSandboxes,
@@ -28,14 +28,14 @@ pub(crate) enum Rule {
     Administer,
 }
 
-/// How a call treats a scoped token whose role allows the call.
+/// How a call treats a scoped token (one that is restricted to certain deployments) whose role allows the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scoping {
     /// The call is rejected before its handler runs.
     Rejected,
     /// The request names a deployment, which the handler first passes to `Identity::check_deployment`.
     Named,
-    /// The handler responds as if no other deployment existed.
+    /// The handler responds as if only the token's deployments existed.
     Filtered,
     /// The call does not involve any deployment.
     Open,

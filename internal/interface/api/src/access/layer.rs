@@ -49,7 +49,8 @@ where
         if request.method() != http::Method::HEAD {
             return self.reply(request);
         }
-        // Otherwise the server would send a body, which breaks the HTTP/2 stream.
+        // Drop the body of the response to a HEAD request. Otherwise the server would send it, which breaks the HTTP/2
+        // stream.
         let reply = self.reply(request);
         Box::pin(async move { Ok(reply.await?.map(|_| Body::empty())) })
     }
@@ -75,7 +76,8 @@ where
         let is_grpc = !jaco_web::serves(path);
         let request = request.map(|body| {
             if !is_grpc {
-                // These limits apply to gRPC frames. The dashboard and the HTTP API have their own.
+                // Leave the body unchanged: the limits below apply to gRPC frames, and the dashboard and the HTTP API
+                // have their own.
                 body
             } else if streams_request {
                 self.authorizer.call_limits.limit_stream(body)

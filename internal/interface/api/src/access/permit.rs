@@ -69,10 +69,11 @@ pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError>
     Ok(())
 }
 
-/// Returns whether a clone (a host started from a copy of another node's disk) serves this call. Other calls would show
-/// a misleading view of the cluster, or might start a container.
+/// Returns whether a clone (a host started from a copy of another node's disk) serves this call. It rejects most calls,
+/// because they would show a misleading view of the cluster, or might start a container.
 pub(super) fn is_served_by_clone(path: &str, caller: &Caller) -> bool {
-    // Never reject an anonymous caller as a clone would, because that error reveals addresses.
+    // Let an anonymous caller through to the usual checks, because the clone's error reveals the original node's
+    // address.
     matches!(caller, Caller::Anonymous)
         || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
 }

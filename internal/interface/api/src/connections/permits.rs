@@ -14,7 +14,7 @@ use jaco_identity::RemoteIdentity;
 use jaco_types::{NodeId, client_network};
 use tokio_util::sync::CancellationToken;
 
-/// The party that a connection counts against.
+/// The address or identity whose limit a connection counts against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Holder {
     /// A client without a certificate, identified by its IP address, or by its /64 for IPv6.

@@ -55,8 +55,8 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     })
 }
 
-/// Returns the replica with its current container, or the outgoing container until the new one exists. A replica that
-/// is still waiting for its health check counts, because that is when users want to look inside.
+/// Returns the replica with its current container, or with the container that is being replaced until the new one
+/// exists. A replica that is still waiting for its health check counts, because that is when users want to look inside.
 fn running(replica: &ReplicaObserved) -> Option<(&ReplicaObserved, &str)> {
     let may_run = match replica.state {
         ReplicaState::Running

@@ -18,7 +18,7 @@ use crate::caller::Identity;
 use crate::long_calls::requester;
 use crate::response_stream::ResponseStream;
 
-/// A fingerprint has 64 digits.
+/// A build fingerprint (the hash of the build inputs) has 64 digits.
 const MAX_FINGERPRINT_BYTES: usize = 64;
 
 /// What the pushed image is for.

@@ -17,7 +17,7 @@ pub(super) struct CallingNode {
     pub(super) id: NodeId,
     /// The SHA-256 hash of the node's public key, in lowercase hex.
     public_key: String,
-    /// The cluster incarnation in which its certificate was issued.
+    /// The cluster's incarnation (an ID that changes with each restore or recovery) when the certificate was issued.
     incarnation: u64,
     /// The node's source address.
     address: IpAddr,
@@ -82,9 +82,10 @@ impl InternalApi {
         Ok(node.id)
     }
 
-    /// Returns the node that opens a session. A removed node may do so, because that is how it learns of its removal:
-    /// the leader rejects it inside the session, with its term as proof of leadership, and any other node names the
-    /// leader.
+    /// Returns the node that opens a session (its heartbeat stream to the leader).
+    ///
+    /// A removed node may open one too, because that is how it learns of its removal. The leader rejects it inside the
+    /// session, and includes its Raft term as proof of leadership. Any other node responds with the name of the leader.
     pub(super) fn member_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
         match node.check(&self.parts.store.view()) {

@@ -18,7 +18,8 @@ pub(crate) fn autoscaling(view: &View, deployment: &Deployment) -> Vec<v1::Autos
             min: settings.min,
             max: settings.max,
             targets: targets.into_iter().filter_map(|(key, target)| Some((key.to_owned(), target?))).collect(),
-            // If the counts differ, an apply has changed the limits since.
+            // Omit the last change if the replica count is no longer the one that it set: an apply has changed the
+            // limits since.
             last_change: last_change(view, deployment, name).filter(|change| change.to == replicas),
         })
     });

@@ -35,7 +35,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
         status_details,
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,
-        // A preview uses autoscaling internally to sleep. The user did not configure it.
+        // Hide a preview's autoscaling. JACO adds it to scale an idle preview to zero; the user did not configure it.
         autoscaling: if preview.is_some() { Vec::new() } else { autoscaling(view, record) },
         preview,
         unplaced_replicas: revision.map(|revision| unplaced_replicas(view, record, &revision.spec)).unwrap_or_default(),

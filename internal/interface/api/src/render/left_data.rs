@@ -6,7 +6,7 @@ use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};
 
 const MIN_REPORTED_LEFTOVERS: usize = 20;
 
-/// Returns the `left_data` detail of a deployment's status.
+/// Returns the `left_data` entry of a deployment's status, which tells the operator how to delete the leftovers.
 pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let is_of_run = |owner: &&DataOwner| {
         owner.index.is_run() || spec.services.get(&owner.service).is_some_and(|service| service.job.is_some())

@@ -139,8 +139,8 @@ fn networks_of(view: &View, replica: &ReplicaObserved) -> Result<Vec<JoinedNetwo
     }
 }
 
-/// Returns the status detail that lists a deployment's nodes with a mesh failure. Their replicas are running, but may
-/// be unreachable from other nodes.
+/// Returns the entry of a deployment's status that lists those of its nodes on which the WireGuard mesh is failing.
+/// Their replicas are running, but may be unreachable from other nodes.
 pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(String, String)> {
     let hosts: Vec<String> = view
         .list::<NodeStatus>()

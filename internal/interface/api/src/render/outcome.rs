@@ -64,7 +64,8 @@ fn templates_to_check(view: &View, deployment: &Deployment) -> Vec<String> {
     names
 }
 
-/// Returns the outcome of the latest change. `details` are the deployment's status details, as clients see them.
+/// Returns the outcome of the latest change. `details` are the key-value entries of the deployment's status, as clients
+/// see them.
 pub(super) fn outcome(
     view: &View,
     deployment: &Deployment,
@@ -122,8 +123,8 @@ impl<'a> Change<'a> {
         {
             return Evaluation::Failed(error);
         }
-        // Standby replicas and the old containers of rescheduled replicas are internal to the cluster, and job runs are
-        // tracked by their jobs.
+        // Count only regular replicas. Standby replicas (temporary substitutes) and the old containers of rescheduled
+        // replicas are internal to the cluster, and job runs are tracked by their jobs.
         let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
         let progresses: Vec<_> = replicas.map(|replica| self.progress(replica, active)).collect();
         if let Some(evaluation) = self.replica_failure(&progresses, active) {
@@ -175,11 +176,12 @@ impl<'a> Change<'a> {
         else {
             return if is_blocked && !is_lost { ReplicaProgress::Blocked } else { ReplicaProgress::InProgress };
         };
-        // A node reports the new attempt after it has inspected the container again. A completed replica needs no such
-        // check.
+        // Each apply or rollback increments `attempt`. A node reports the new number after it has inspected the
+        // container again, so a lower number means that its report predates the change. A completed replica needs no
+        // such check.
         let is_fresh = observed.attempt >= self.deployment.attempt || is_lost;
-        // The container is running, but its route's port never opened. After a crash, health verification restarts and
-        // may still pass.
+        // The container is running, but its route's port never opened. This is a failure only if the container has not
+        // crashed: after a crash, the health verification restarts and may still pass.
         if is_fresh
             && observed.state == ReplicaState::Running
             && observed.trial == Some(VerificationState::Failed)
@@ -231,8 +233,8 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Returns whether a rollout is still undecided. A failure that is reported before the decision would not mention
-    /// the rollback.
+    /// Returns whether a rollout is in progress and has not recorded a failure yet. An error that is reported at that
+    /// point would not mention the rollback.
     fn is_undecided(&self, service: Option<&ServiceName>) -> bool {
         self.view.of_deployment::<Rollout>(&self.deployment.name).any(|rollout| {
             rollout.state == RolloutState::InProgress

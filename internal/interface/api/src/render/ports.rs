@@ -49,8 +49,8 @@ pub(super) fn add_unavailable_ports(view: &View, deployment: &DeploymentName, de
     }
 }
 
-/// Returns the status detail that lists the nodes where `keep_client_address` has no effect, because the service has no
-/// replica there.
+/// Returns the entry of a deployment's status that lists the nodes where `keep_client_address` has no effect, because
+/// the service has no replica there.
 pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let services = spec.services.iter().filter(|(_, service)| service.keep_client_address && !service.ports.is_empty());
     let texts = services.filter_map(|(service, _)| {

@@ -117,7 +117,7 @@ fn desired_replica(
     };
     match (current, observed) {
         (Some(observed), _) => fill_observed(&mut replica, observed.state, observed),
-        // The container of an earlier generation is still running.
+        // The node still reports the previous container, which has not been replaced yet.
         (None, Some(observed)) => fill_observed(&mut replica, ReplicaState::Updating, observed),
         (None, None) => replica.state = v1::ReplicaState::Pending.into(),
     }

@@ -42,7 +42,7 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
         };
         let is_running = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
         ready += u32::from(is_running && observed.generation == desired.generation);
-        // The outgoing container keeps serving until the new one is running.
+        // The container that is being replaced keeps serving until the new one is running.
         if is_running || observed.outgoing.is_some() {
             hosts.insert(desired.hostname.as_str());
         }

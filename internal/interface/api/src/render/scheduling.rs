@@ -14,7 +14,7 @@ const POST_ROLLOUT_WINDOW_MS: u64 = 120_000;
 /// Renders the latest rollout of each service. An aborted rollout comes before those of its rollback.
 pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Rollout> {
     let aborted = deployment.outcomes.last_abort.as_deref();
-    // Until the planner's next pass, the records still describe the aborted revision.
+    // Skip the open rollout records of an aborted revision. They remain until the scheduler's next pass.
     let is_current = move |rollout: &&Rollout| {
         !rollout.is_open() || aborted.is_none_or(|aborted| aborted.target_revision != rollout.target_revision)
     };

@@ -122,7 +122,8 @@ pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str)
 
 /// Returns the active specs of the deployment that owns a volume, and of those that mount it.
 fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
-    // The name of a volume that stores pre-restore content ends with the original volume's key.
+    // Also match the volume that keeps the content from before a restore. Its name ends with the `store_key` of the
+    // original volume's name.
     let is_match = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
     let owner = view.list::<VolumeCopy>().find(|copy| is_match(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));

@@ -1,5 +1,7 @@
 //! Compares the volumes on the nodes with the volume records, to list them and to let an operator choose the valid
 //! copy.
+//!
+//! A *copy* is the instance of a volume on one node. The cluster state has a `VolumeCopy` record for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +61,8 @@ impl Api {
         }
         list.volumes
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
-        // Without a record, no replica would be scheduled on a volume that a restore created.
+        // List the volumes that are not created yet only if the cluster keeps volume records. Without a record, no
+        // replica would be scheduled on a volume that a restore created.
         if view.records_volumes() {
             list.not_made = not_created(view, &list);
         }
@@ -119,8 +122,8 @@ impl Api {
     }
 }
 
-/// Returns the host paths that replicas have written to, with the services that need them. A path that was only read
-/// has no generation.
+/// Returns the host paths that replicas have written to, with the services that need them. The record of a path that
+/// was only read has no `generation`.
 fn written_paths(view: &View) -> Vec<v1::Volume> {
     let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
     let listed = |copy: &VolumeCopy| {
@@ -187,7 +190,8 @@ fn annotate(view: &View, node: NodeId, mut volume: v1::Volume, is_present: bool)
     if volume.is_older {
         return volume;
     }
-    // Another deployment may have taken over the volume by using its name.
+    // Check the deployments that wrote to the volume as well as its owner, because another deployment may have taken
+    // over the volume by using its name.
     let owned = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
     let writers =
         copy.into_iter().flat_map(|copy| &copy.writers).filter_map(|writer| view.active_spec(&writer.deployment));
