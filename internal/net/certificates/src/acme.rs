@@ -28,7 +28,7 @@ const MAX_ACCOUNTS: usize = 100;
 const MAX_ARI_INTERVAL: Duration = Duration::from_hours(6);
 const MIN_ARI_INTERVAL: Duration = Duration::from_secs(60);
 
-/// An ACME account that is loaded for one job.
+/// An ACME account that is loaded for one [`Job`], the task that works on one domain's certificate.
 pub(crate) struct AccountSession<'a> {
     job: &'a Job,
     settings: &'a AcmeSettings,
@@ -97,8 +97,8 @@ fn renewal_id(issued: &IssuedCertificate) -> Option<CertificateIdentifier<'stati
     Some(CertificateIdentifier { authority_key_identifier: key_id.into(), serial: serial.into() })
 }
 
-/// Returns the `acme_email` of the deployment that first claimed the domain. A later deployment must not be able to
-/// break its renewals.
+/// Returns the `acme_email` of the deployment that first added a route for the domain. A deployment that adds a route
+/// later must not be able to break the domain's renewals.
 fn deployment_contact<'v>(job: &Job, view: &'v View) -> Option<&'v str> {
     let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, job.domain.as_str()))?;
     view.active_spec(&claim.owner)?.acme_email.as_deref().filter(|address| is_email_address(address))

@@ -110,8 +110,8 @@ fn add(
     }
     let issued = encrypt_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
     // Fail if a concurrent command has stored a certificate under this name, because it may cover more domains. A
-    // concurrently added route needs no check: it receives a managed certificate, just as if it were added after this
-    // command.
+    // concurrently added route needs no check: if the new certificate does not cover it, it receives a managed
+    // certificate, just as if it were added after this command.
     transaction.check_unchanged::<CustomCertificate>(name.as_str(), view.version::<CustomCertificate>(name.as_str()));
     transaction.audit("certificate_add", [("domain", name.as_str()), ("serial", &issued.serial)]);
     transaction.put(CustomCertificate { name, domains, issued });
@@ -140,7 +140,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         return Err(ChangeError::DelayedByCa { domain: domain.clone(), until_ms: failure.retry_not_before_ms });
     }
     failure.backoff_until_ms = 0;
-    // The stored order may be the cause of the failures.
+    // Discard the stored order, because it may be the cause of the failures.
     record.order = None;
     transaction.check_unchanged::<ManagedCertificate>(key, view.version::<ManagedCertificate>(key)).put(record);
     transaction.audit("certificate_retry", [("domain", key)]);

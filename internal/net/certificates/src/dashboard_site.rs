@@ -59,7 +59,7 @@ pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardS
     }
     if site.domain != before.domain {
         check_no_route(transaction, view, &site)?;
-        // Browsers would send their cookies to whatever serves the old domain next.
+        // End all logins, because browsers would send their cookies to whatever serves the old domain next.
         delete_logins(transaction, view, view.list());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY)).put(site);
@@ -73,7 +73,7 @@ pub fn delete_logins<'a>(
     logins: impl IntoIterator<Item = &'a DashboardLogin>,
 ) {
     for DashboardLogin { hash, .. } in logins {
-        // A login link that is redeemed concurrently would otherwise leave its session behind.
+        // Fail if a login link is redeemed concurrently, because its new browser session would not be deleted.
         transaction.check_unchanged::<DashboardLogin>(hash, view.version::<DashboardLogin>(hash));
         transaction.delete::<DashboardLogin>(hash);
     }
@@ -87,7 +87,8 @@ fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSi
             owner: route.deployment.clone(),
         });
     }
-    // Fail if a concurrent apply adds a route for this domain or its wildcard. Such an apply writes the domain's claim.
+    // Fail if a concurrent apply adds a route for this domain or its wildcard. Such an apply writes the `Claim` record
+    // that reserves the domain.
     let wildcard = domain.as_str().split_once('.').map(|(_, base)| format!("*.{base}"));
     for name in [domain.to_string()].into_iter().chain(wildcard) {
         let key = Claim::key_of(ClaimKind::Domain, &name);

@@ -1,4 +1,5 @@
-//! Defines the errors of commands and jobs, and maps each to its error code and details.
+//! Defines the errors of operator commands and of the per-domain certificate jobs, and maps each to its error code and
+//! details.
 //!
 //! A failed order is not one of these errors. It is stored in the domain's record; see [`crate::acme::failure`].
 

@@ -1,5 +1,5 @@
-//! Decides how a failed attempt changes the domain's record: the backoff, the stored order, and the staging state.
-//! Does no I/O.
+//! Decides how a failed attempt to obtain a certificate changes the domain's record: the backoff, the stored order, and
+//! whether the next order goes to the staging CA. Does no I/O.
 
 use jaco_types::{CertificateFailure, FailureClass, ManagedCertificate};
 
@@ -12,7 +12,7 @@ mod tests;
 
 /// Number of consecutive failures after which an order is abandoned for a new one.
 const MAX_ORDER_FAILURES: u32 = 3;
-/// The staging CA has generous rate limits.
+/// The backoff after a failure on the staging CA. It is short, because that CA has generous rate limits.
 const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
 /// Maximum number of consecutive failures of one class that are audited. More would push other events out of the audit
 /// log.
@@ -35,7 +35,8 @@ impl FailedAttempt<'_> {
     pub(crate) fn write_to(&self, record: &mut ManagedCertificate) {
         let class = self.failure.class;
         let count = self.count(record);
-        // An order is still usable if the CA was only unreachable, unless the order itself is stuck.
+        // Keep the order if the CA was only unreachable. After repeated failures, drop it anyway, because the order
+        // itself may be stuck.
         let may_resume_order = class == FailureClass::CaUnreachable && count < MAX_ORDER_FAILURES;
         if !may_resume_order {
             record.order = None;
@@ -82,7 +83,8 @@ impl FailedAttempt<'_> {
     /// Returns when the delay that the CA requested ends, or 0 if it requested none.
     fn retry_not_before_ms(&self) -> u64 {
         let Some(retry_delay) = self.failure.retry_after else { return 0 };
-        // Unless it is a rate limit, the delay must not outlast a short-lived certificate.
+        // Cap the delay at an hour, so that it does not outlast a short-lived certificate. The delay of a rate limit is
+        // not capped here.
         let max_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
         self.at_ms + max_ms.min(retry_delay.as_millis() as u64)
     }

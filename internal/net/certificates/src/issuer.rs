@@ -13,7 +13,7 @@ use crate::plan::Staging;
 
 /// The issuer's interface to the other nodes and to DNS.
 pub trait IssuerNetwork: Send + Sync {
-    /// Waits, with a timeout, until the ingress on every reachable node has applied this log index.
+    /// Waits, with a timeout, until the ingress on every reachable node has applied this Raft log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
     /// Returns the addresses from which a CA would fetch an HTTP-01 challenge. `NotFound` means that the name does not
@@ -21,8 +21,8 @@ pub trait IssuerNetwork: Send + Sync {
     fn resolve<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
-/// Returns the other nodes that must serve a challenge before validation is requested. An unresponsive node would only
-/// delay every order.
+/// Returns the other nodes that must serve a challenge before validation is requested. Unresponsive nodes are omitted,
+/// because they would only delay every order.
 pub fn nodes_to_confirm(view: &View, local_node: NodeId) -> Vec<&Node> {
     let is_responsive =
         |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_unresponsive());

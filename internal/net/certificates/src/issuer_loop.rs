@@ -1,5 +1,5 @@
-//! Runs the leader's certificate control loop: starts a job for each domain that is due, deletes unused certificates,
-//! and rotates the session ticket secret.
+//! Runs the leader's certificate control loop: starts a job (a background task) for each domain whose certificate is
+//! due, deletes unused certificates, and rotates the TLS session ticket secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,8 +78,8 @@ impl Issuer {
     }
 }
 
-/// Deletes certificates that no domain in the view needs. The transaction fails if one of their domains has come into
-/// use in the meantime.
+/// Deletes certificates that no domain needs, according to `view`. The transaction fails if one of their domains has
+/// come into use in the meantime.
 fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused: &[&ManagedCertificate]) {
     if unused.is_empty() {
         return;
@@ -118,7 +118,7 @@ impl LoopBody for IssuerLoop {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
         let issuer = Arc::clone(&self.issuer);
-        // Collect the jobs before taking the view, so that the view includes their results.
+        // Collect the finished jobs before reading the cluster state, so that it includes their results.
         self.collect_finished_jobs();
         let view = issuer.store.view();
         let has_https = view.cluster().is_some_and(ClusterMeta::has_https);

@@ -1,5 +1,5 @@
-//! Defines the per-domain job, and how it reads and updates the domain's record. [`crate::work`] implements what a job
-//! does.
+//! Defines the job, a background task that obtains or renews one domain's certificate, and how it reads and updates the
+//! domain's `ManagedCertificate` record. [`crate::work`] implements what a job does.
 
 use std::sync::Arc;
 

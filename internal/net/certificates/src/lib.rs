@@ -14,8 +14,8 @@
 //! # States of a managed domain
 //!
 //! The state is stored in the domain's `ManagedCertificate` record. The [`Issuer`] compares the records with the clock
-//! and starts a job for each domain that is due. The internal CA issues a certificate in a single write. A job for an
-//! ACME CA makes one *attempt*:
+//! and starts a *job* (a background task on the leader) for each domain that is due. The internal CA issues a
+//! certificate in a single write. A job for an ACME CA makes one *attempt*:
 //!
 //! ```text
 //!   due ---> ordered ---> challenged ---> issued ---> due again at the time that the CA suggests,
@@ -28,7 +28,7 @@
 //!    key.
 //! 3. *Challenged.* The job stores the HTTP-01 challenge response and waits until all reachable nodes serve it, because
 //!    the CA may query any of them. It then requests validation. A wildcard is validated through DNS instead, with the
-//!    [`DnsHook`] or a persistent record.
+//!    [`DnsHook`] or a DNS-PERSIST-01 record.
 //! 4. *Issued.* The job finalizes the order and verifies the certificate's key and name. A single write stores the
 //!    certificate and removes the order.
 //! 5. *Failed.* The job stores the reason and the time of the next attempt. The current certificate remains in use.
@@ -39,14 +39,14 @@
 //! itself.
 //!
 //! The backoff after a failure grows from 15 minutes to an hour, and after 24 failures up to a day. While the
-//! certificate is still valid, the backoff is capped at a twelfth of its lifetime. New settings and
-//! `jaco certificate retry` end the backoff, but not a delay that the CA requested. Such a delay is capped at a week
-//! for a rate limit, and otherwise at an hour. On staging, the backoff is 5 minutes. For the first five failures, a
-//! busy CA may set the backoff itself, from 5 s to an hour.
+//! certificate is still valid, the backoff is capped at a twelfth of its lifetime. On staging, the backoff is 5
+//! minutes. For the first five failures, a busy CA may set the backoff itself with `Retry-After`, from 5 s to an hour.
+//! New settings and `jaco certificate retry` end the backoff. They do not end a `Retry-After` delay, which is capped at
+//! a week for a rate limit, and otherwise at an hour.
 //!
 //! # Invariants
 //!
-//! - A domain has at most one job and one stored order, and every write by the issuer checks the leader's term.
+//! - A domain has at most one job and one stored order, and every write by the issuer checks the leader's Raft term.
 //!   Otherwise a deposed leader could overwrite the key of its successor's order.
 //! - An order and its key are stored before validation is requested. A certificate whose key was lost would still count
 //!   against the CA's rate limits.
@@ -57,8 +57,8 @@
 //! - A custom certificate is replaced only by one that covers all the domains that it serves.
 //! - A wrong clock must cause neither a flood of orders nor an expired certificate. A new certificate is therefore not
 //!   due before a minimum age, and a future timestamp written by a leader delays nothing.
-//! - New domains may use half of the jobs and part of the account's orders, so that a large apply cannot delay
-//!   renewals.
+//! - New domains may use only half of the concurrent jobs, and only part of the account's order rate limit, so that a
+//!   large apply cannot delay renewals.
 //!
 //! # Leader failover
 //!

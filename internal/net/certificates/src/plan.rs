@@ -21,13 +21,14 @@ pub const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
 /// Zones for which no public CA issues certificates.
 const PRIVATE_ZONES: [&str; 10] =
     ["arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
-/// How long before a custom certificate expires a managed certificate takes over.
+/// A managed certificate (from the ACME or internal CA) takes over this long before a custom certificate expires.
 const TAKEOVER_WINDOW_MS: u64 = 3 * DAY_MS;
 /// Number of failed staging validations after which production is tried anyway.
 const MAX_STAGING_ATTEMPTS: u32 = 3;
-/// Number of consecutive failures for which a busy CA may set the backoff.
+/// Number of consecutive failures for which a busy CA may set the backoff with `Retry-After`.
 const MAX_CA_REQUESTED_DELAYS: u32 = 5;
-/// Let's Encrypt allows 300 orders per account in three hours. New domains leave some of them for renewals.
+/// New domains wait once the account has this many recent orders. Let's Encrypt allows 300 per account in three hours,
+/// so the rest remain for renewals.
 const MAX_NEW_ORDERS: usize = 250;
 pub(crate) const ORDER_WINDOW_MS: u64 = 3 * HOUR_MS;
 
@@ -47,7 +48,7 @@ impl Default for Staging {
 }
 
 impl Staging {
-    /// Returns whether the next order goes to staging. Wildcards never do, because their persistent DNS record names
+    /// Returns whether the next order goes to staging. Wildcards never do, because their DNS-PERSIST-01 record names
     /// the production account.
     pub(crate) fn applies(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> bool {
         settings.ca == self.production
@@ -79,13 +80,13 @@ pub(crate) fn provisioning<'a>(view: &'a View, domain: &Domain, tls: RouteTls, n
 }
 
 /// Returns whether a custom certificate is about to expire. A certificate with a lifetime of a few days is always that
-/// close to expiry, so it must also be overdue.
+/// close to expiry, so a certificate counts only if [`is_overdue`] is also true.
 fn is_about_to_expire(custom: &IssuedCertificate, now_ms: u64) -> bool {
     now_ms + TAKEOVER_WINDOW_MS >= custom.not_after_ms && is_overdue(custom, now_ms)
 }
 
-/// Returns whether this leader may replace an internal certificate. With a wrong clock, it would replace valid
-/// certificates with ones that no client accepts.
+/// Returns whether this leader's clock is plausible enough to replace a certificate from the internal CA. With a wrong
+/// clock, the leader would replace valid certificates with ones that no client accepts.
 pub(crate) fn is_clock_plausible(view: &View, root: &IssuedCertificate, now_ms: u64) -> bool {
     let skewed_nodes =
         view.list::<NodeStatus>().filter(|status| status.details.contains_key(CLOCK_SKEW_DETAIL)).count();
@@ -187,7 +188,8 @@ fn renewal_ms(record: &ManagedCertificate, issued: &IssuedCertificate, now_ms: u
 }
 
 /// Picks a time in the renewal window that the CA suggests. The jitter is derived from the serial number, so the same
-/// window never causes another write. A fifth of the lifetime is always left for retries.
+/// window always yields the same time, and the record need not be rewritten. A fifth of the lifetime is always left for
+/// retries.
 pub(crate) fn time_in_window(issued: &IssuedCertificate, start_ms: u64, end_ms: u64) -> u64 {
     let mut jitter = DefaultHasher::new();
     issued.serial.hash(&mut jitter);

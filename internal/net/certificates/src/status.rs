@@ -1,4 +1,4 @@
-//! Reports the certificate status for `status`, the log and the metrics. Does no I/O.
+//! Reports the certificate status for `jaco status`, the log and the metrics. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{

@@ -29,7 +29,8 @@ impl Job {
     /// Runs the job, and returns the delay before the same work may be repeated. The backoff after a failed order is
     /// kept in the cluster state instead.
     pub(crate) async fn run(self, work: Work) -> Result<Duration, JobError> {
-        // A new leader may not have applied its predecessor's last order yet.
+        // A new leader may not have applied the last order that its predecessor stored, so wait for the latest cluster
+        // state.
         let view = self.issuer.store.linearizable_view().await?;
         let record = self.record(&view);
         let now_ms = self.issuer.clock.now_ms();

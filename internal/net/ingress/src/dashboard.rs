@@ -1,4 +1,4 @@
-//! Passes requests for the dashboard domain to the daemon, and relays its responses.
+//! Passes requests for the dashboard domain to the daemon's API, and relays its responses.
 //!
 //! The daemon renders pages on its own threads, so rendering delays no other request.
 

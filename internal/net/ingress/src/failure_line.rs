@@ -15,8 +15,8 @@ pub struct FailureLine {
     /// The service of the container that was tried. It can differ from the route's service while the route's previous
     /// service still receives some of the requests.
     pub service: ServiceName,
-    /// The replica under which the line is stored. `None` if no container was tried, or if the view does not contain
-    /// that container.
+    /// The replica under which the line is stored. `None` if no container was tried, or if the cluster state does not
+    /// contain that container.
     pub replica: Option<ReplicaId>,
     /// The revision of that replica's container, or 0 if unknown. Without a replica, this is the active revision.
     pub revision: u64,

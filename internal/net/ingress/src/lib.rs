@@ -2,24 +2,28 @@
 //!
 //! # Architecture
 //!
-//! [`render()`] is a pure function that converts a view of the cluster state into a plain [`Table`]. [`Ingress::apply`]
-//! compiles that table and swaps it in atomically. An in-flight request stays with its replica, so a table update never
-//! drops it.
+//! [`render()`] is a pure function that converts a snapshot of the cluster state (a *view*) into a plain routing
+//! [`Table`]. [`Ingress::apply`] compiles that table and swaps it in atomically. An in-flight request stays with its
+//! replica, so a table update never drops it.
 //!
-//! HTTP is served by [`Options::workers`] threads. Each has its own current-thread runtime, its own keep-alive
-//! connections to upstreams and, except for some inherited sockets, its own listening sockets. The threads share only
-//! the table, the limits and the counters, so they rarely wait for each other. One additional thread of the same kind
-//! serves the published ports. None of this runs on the daemon's own runtime.
+//! HTTP is served by [`Options::workers`] threads. Each has its own current-thread Tokio runtime, its own keep-alive
+//! connections to upstreams (the replicas' containers) and, except for some inherited sockets, its own listening
+//! sockets. The threads share only the table, the limits and the counters, so they rarely wait for each other. One
+//! additional thread of the same kind serves the published ports. None of this runs on the daemon's own runtime.
 //!
 //! # Invariants
 //!
 //! - An upstream is identified by address *and* container, so a new container that reuses an address starts with no
 //!   history.
-//! - Every use of an upstream holds an in-flight guard: a request until its last body byte, a tunnel, a TCP connection,
-//!   or a UDP flow. [`Ingress::withdraw`] first blocks new guards for the upstream, then waits for the existing ones.
-//! - A request is retried only if no byte of the response has arrived, and it was never written, or has no body and an
-//!   idempotent method, or an h2c replica reported it as unprocessed and its body can be replayed.
-//! - The cached table is used only from startup until the first table is rendered from the cluster state.
+//! - Every use of an upstream holds an in-flight guard, which counts that use until it is dropped. A use is a request
+//!   until its last body byte, a tunnel, a TCP connection, or a UDP flow. Before a container stops,
+//!   [`Ingress::withdraw`] takes it out of routing: it first blocks new guards for the upstream, then waits for the
+//!   existing ones.
+//! - A request is never retried once a byte of the response has arrived. Before that, it is retried in three cases: it
+//!   was never written; it has no body and an idempotent method; or an h2c replica reported it as unprocessed and its
+//!   body can be replayed.
+//! - The table that is cached on disk is used only from startup until the first table is rendered from the cluster
+//!   state.
 //!
 //! # Tasks
 //!

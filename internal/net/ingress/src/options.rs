@@ -30,7 +30,7 @@ pub struct Options {
     pub failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     /// Receives the dashboard requests. They are rejected while the channel is full.
     pub dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
-    /// The address at which the daemon serves sandbox requests.
+    /// The address of the sandbox gateway, the daemon's listener for HTTP requests to sandboxes.
     pub gateway: Option<std::net::SocketAddr>,
     /// Decrypts the secrets in the cluster state. `None` while the node is not in a cluster.
     pub decryptor: Option<Arc<dyn Decryptor>>,
@@ -43,8 +43,8 @@ pub struct Options {
     /// Address that published ports listen on.
     pub port_address: IpAddr,
     /// Published port sockets inherited from the previous process. Each is used as soon as a table, including the
-    /// cached one, lists its protocol and port. Sockets that are not in the table of the first
-    /// [`Ingress::apply`](crate::Ingress::apply) are closed permanently.
+    /// cached one, lists its protocol and port. The first [`Ingress::apply`](crate::Ingress::apply) permanently closes
+    /// the sockets that its table does not list.
     pub ports: Vec<PortSocket>,
     /// Keeps the sockets of published ports open for the next process.
     pub port_keeper: Arc<dyn PortKeeper>,

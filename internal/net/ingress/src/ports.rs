@@ -1,9 +1,9 @@
 //! Opens the published ports in the routing table, and forwards their connections and datagrams to replicas.
 //!
-//! One thread owns the sockets of all ports, and shares their TCP connections with additional threads. A port that is
-//! removed from the table closes immediately, and its TCP connections may stay open for a limited time. A port that
-//! cannot be opened is reported and retried. A socket inherited from the previous process is adopted once a table lists
-//! its port, and closed if the first table from the cluster state does not list it.
+//! One thread owns the sockets of all ports, and distributes their TCP connections among itself and additional threads.
+//! A port that is removed from the table closes immediately, and its TCP connections may stay open for a limited time.
+//! A port that cannot be opened is reported and retried. A socket inherited from the previous process is adopted once a
+//! table lists its port, and closed if the first table from the cluster state does not list it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -177,8 +177,8 @@ impl Listeners {
         Ok(OpenPort { closed, listener })
     }
 
-    /// Closes this process's sockets. The keeper's duplicates continue to queue connections. Returns the tasks of the
-    /// connections that are still open.
+    /// Closes this process's sockets. The duplicates that the [`PortKeeper`] (such as systemd) holds continue to queue
+    /// connections. Returns the tasks of the connections that are still open.
     fn stop(self) -> JoinSet<()> {
         for open in self.open.into_values() {
             open.closed.cancel();

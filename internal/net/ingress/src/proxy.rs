@@ -88,7 +88,7 @@ async fn route(
     // From here on, dropping the body before its end is detected.
     let (body, upload) = stream_body(body, &exchange);
     let request = Request::from_parts(parts, body);
-    // HAProxy's health check sends no Host header.
+    // Check this before the Host header, because HAProxy's health check sends none.
     if request.uri().path() == HEALTH_PATH {
         let can_serve = client.worker.shared.table.load().can_serve && !client.worker.is_draining();
         return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Rejection::Unhealthy) };

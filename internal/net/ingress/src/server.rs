@@ -1,4 +1,4 @@
-//! Starts and stops the ingress, and withdraws containers from routing.
+//! Starts and stops the ingress, and withdraws containers: takes them out of routing before they stop.
 
 mod route_loop;
 
@@ -68,7 +68,7 @@ pub struct Ingress {
     cache_file: Option<PathBuf>,
     cache_key: Option<EncryptionSecretKey>,
     decryptor: Option<Arc<dyn Decryptor>>,
-    /// Log index of the view that the active table was rendered from.
+    /// Raft log index of the cluster state that the active table was rendered from.
     applied_index: watch::Sender<u64>,
     sockets: Mutex<Vec<(Scheme, TcpListener)>>,
     threads: Mutex<Vec<ServingThread>>,
@@ -183,7 +183,8 @@ impl Ingress {
         let Some(path) = &self.cache_file else { return };
         match cache::load(path, self.cache_key.as_ref()) {
             Ok(Some(table)) => {
-                // After a reboot, the mesh is not up yet, and this node's containers are not running.
+                // Let requests wait for a replica: after a reboot, the WireGuard mesh is not up yet, and this node's
+                // containers are not running.
                 self.shared.state().registry.mark_starting(&table);
                 self.shared.apply(&table);
                 tracing::info!(
@@ -272,7 +273,7 @@ impl Ingress {
         while self.shared.state().registry.is_listed(container) && changed.changed().await.is_ok() {}
     }
 
-    /// Waits until the routing change with this log index is active. The caller sets the timeout.
+    /// Waits until the routing change with this Raft log index is active. The caller sets the timeout.
     pub async fn until_applied(&self, index: u64) {
         // The sender lives as long as `self`, so this cannot fail.
         drop(self.applied_index.subscribe().wait_for(|applied| *applied >= index).await);
@@ -310,7 +311,8 @@ impl Ingress {
     /// keep-alive connections are closed after half a second. Returns when all threads have exited.
     pub async fn stop(&self, drain_timeout: Duration) {
         let deadline = Instant::now() + drain_timeout;
-        // Clients could still connect to a socket that stays open here, but no thread would accept them.
+        // Close these duplicates of the listening sockets. Otherwise clients could still connect, but no thread would
+        // accept them.
         lock(&self.sockets).clear();
         self.shared.stop.drain();
         let threads = std::mem::take(&mut *lock(&self.threads));

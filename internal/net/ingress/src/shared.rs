@@ -44,7 +44,8 @@ pub(crate) struct Shared {
     /// A single permit, so that bcrypt never uses more than one core.
     pub(crate) bcrypt_permit: Arc<Semaphore>,
     pub(crate) encoders: Arc<Semaphore>,
-    /// Permits for responses from remote h2c replicas that use a wide window.
+    /// Permits for responses from remote h2c replicas that use a large flow control window (see
+    /// `Limits::remote_responses`).
     pub(crate) remote_responses: Arc<Semaphore>,
     pub(crate) access_log: Option<AccessLog>,
     pub(crate) failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,

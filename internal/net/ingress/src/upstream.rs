@@ -1,8 +1,9 @@
-//! Chooses the upstream for a request or connection, based on the load and health of a backend's containers.
+//! Chooses the upstream (one of a service's containers) for a request or connection, based on load and health.
 //!
 //! Each upstream also pools its idle connections for later requests. [`connect`] opens new ones.
 //!
-//! Guards and withdrawals follow one rule: a guard is taken *before* the withdrawn flag is read, and the flag is set
+//! An [`InFlightGuard`] counts one use of an upstream. A withdrawal takes the upstream out of routing before its
+//! container stops. The two follow one rule: a guard is taken *before* the withdrawn flag is read, and the flag is set
 //! *before* the guards are counted. A withdrawal therefore misses no request: either it counts the request's guard, or
 //! the request sees the flag and releases the guard.
 
@@ -269,8 +270,8 @@ impl UpstreamSet {
         self.upstreams.iter().map(|upstream| upstream.active()).sum()
     }
 
-    /// Returns whether a request that finds no replica should wait. After a withdrawal, only the next table shows
-    /// whether a successor is coming.
+    /// Returns whether a request that finds no replica should wait. It waits if the service is starting. It also waits
+    /// if all upstreams are withdrawn, because only the next table shows whether a successor is coming.
     pub(crate) fn expects_replica(&self, now_ms: u64) -> bool {
         now_ms < self.starting_until_ms
             || (!self.upstreams.is_empty() && self.upstreams.iter().all(|upstream| upstream.is_withdrawn()))

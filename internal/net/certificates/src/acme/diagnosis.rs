@@ -1,7 +1,7 @@
 //! Checks a domain's DNS records and port 80 from inside the cluster, to explain a failed validation.
 //!
-//! The cluster's view may differ from the CA's, for example behind NAT. Only a nonexistent name therefore blocks an
-//! order.
+//! The CA may see different results, for example if the cluster is behind NAT. A failed check therefore blocks an order
+//! only if the name does not exist.
 
 use std::io;
 use std::net::SocketAddr;
@@ -34,8 +34,8 @@ pub(crate) async fn check_name_exists(network: &dyn IssuerNetwork, domain: &Doma
     is_missing.then(|| Failure::new(FailureClass::NameNotFound, text))
 }
 
-/// Fetches the pending challenge as the CA did, and returns advice. The advice never quotes a response, because a
-/// tenant controls where the name points.
+/// Fetches the pending challenge as the CA did, and returns advice. The advice never quotes a response, because whoever
+/// deploys the route controls which server the name points to.
 pub(super) async fn explain(network: &dyn IssuerNetwork, domain: &Domain, key_authorization: &str) -> String {
     let addresses = match resolve(network, domain).await {
         Ok(addresses) => addresses,

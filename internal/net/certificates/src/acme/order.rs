@@ -16,9 +16,11 @@ use crate::plan::{self, ORDER_WINDOW_MS};
 
 /// The polling policy while the CA validates or signs.
 pub(super) const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
-/// Timeout for one try, including the hook. A CA that sends `Retry-After: 0` could otherwise be polled forever.
+/// Timeout for one try at completing the order, including the DNS hook. A CA that sends `Retry-After: 0` could
+/// otherwise be polled forever.
 const TRY_TIMEOUT: Duration = Duration::from_mins(15);
-/// Maximum number of tries within one attempt, for transient errors.
+/// Maximum number of tries after transient errors. All tries together count as one attempt, which is stored as one
+/// failure.
 const MAX_TRIES: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 

@@ -197,7 +197,7 @@ pub(crate) struct ClientStream {
     stream: Transport,
     prefix: Bytes,
     activity: Arc<Activity>,
-    /// Only for HTTP/2.
+    /// Limits the bytes that are read at a time. Only for HTTP/2.
     batch: Option<Arc<ReadBatch>>,
 }
 
@@ -286,7 +286,8 @@ impl AsyncWrite for ClientStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        // TLS has its own buffer, so a client that does not read may block only the flush.
+        // TLS has its own buffer, so the writes may succeed although the client does not read. The flush then blocks
+        // instead.
         if matches!(self.stream, Transport::Tls(_)) {
             set_since(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
         }

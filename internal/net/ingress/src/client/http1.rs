@@ -80,7 +80,7 @@ impl Http1Connection {
 
     fn park(&mut self) {
         let State::Serving(serving) = std::mem::replace(&mut self.state, State::Ended) else { return };
-        // There are no parts after an upgrade.
+        // After a protocol upgrade, the tunnel owns the stream, so hyper has nothing to return.
         let Some(parts) = serving.connection.into_parts() else { return };
         let mut stream = parts.io.into_inner();
         // The start of the next request may have arrived with the previous one. The empty line that some clients send

@@ -24,8 +24,8 @@ use crate::limits::Limits;
 use crate::proxy::exchange::{Chunk, Exchange};
 use crate::proxy::streams;
 
-/// Maximum number of streams per connection that may be blocked with a full window without shrinking the window of the
-/// other streams.
+/// The connection window grows by at most this many stream windows, so that streams whose bodies a replica is not
+/// reading do not use up the window of the other streams.
 const MAX_BLOCKED_STREAMS: u32 = 16;
 /// The largest window that the protocol allows.
 const MAX_WINDOW: u32 = (1 << 31) - 1;
@@ -106,8 +106,8 @@ impl Http2Connection {
         self.keep_alive.poll_timeout(cx).map(Ok)
     }
 
-    /// Adjusts the connection window. A replica may block a call for a long time, and such calls must not use up the
-    /// window that other requests need.
+    /// Adjusts the connection window. A replica may leave the body of a streaming call unread for a long time, and such
+    /// calls must not use up the window that other requests need.
     fn adjust_window(&mut self) {
         let limits = &self.client.worker.shared.limits;
         let max = limits.http2_stream_window.saturating_mul(MAX_BLOCKED_STREAMS);

@@ -13,8 +13,8 @@ use jaco_types::{RateLimit, client_network};
 
 /// Maximum number of clients with their own entry.
 const MAX_CLIENTS: usize = 100_000;
-/// Additional clients share this many entries per subject. They remain rate limited, and few of them share an entry
-/// with an attacker.
+/// Additional clients share this many entries for each rate-limited activity ([`Subject`]). They remain rate limited,
+/// and few of them share an entry with an attacker.
 const SHARED_ENTRIES: u64 = 256;
 const SWEEP_INTERVAL_MICROS: u64 = 1_000_000;
 

@@ -13,10 +13,10 @@ use crate::client::http2_body::BodyHandle;
 use crate::limits::UPLOAD_BYTES;
 use crate::proxy::exchange::Exchange;
 
-/// Memory is borrowed in steps of this size, so that ordinary uploads rarely touch the budgets.
+/// Memory is borrowed in steps of this size, so that ordinary uploads rarely update the shared memory counters.
 const STEP_BYTES: usize = 512 * 1024;
 
-/// Maximum number of uploads per connection whose own reservations count toward the buffered bytes.
+/// Maximum number of uploads per connection that may each buffer [`UPLOAD_BYTES`] without borrowing from the pool.
 const MAX_COUNTED_UPLOADS: usize = 16;
 
 pub(super) struct ReadAhead {
@@ -67,7 +67,7 @@ impl ReadAhead {
             true
         });
         let needed = bytes.saturating_sub(self.uploads.len().min(MAX_COUNTED_UPLOADS) * UPLOAD_BYTES);
-        // Keep one more step than needed, so that small changes do not touch the budgets every time.
+        // Keep one more step than needed, so that small changes do not update the shared memory counters every time.
         self.shrink_to(if needed == 0 { 0 } else { needed.next_multiple_of(STEP_BYTES) + STEP_BYTES });
         if needed > 0 {
             self.uploads.iter().for_each(|(upload, _)| upload.wake_on_read(cx.waker()));
@@ -80,7 +80,7 @@ impl ReadAhead {
     /// memory budget instead.
     fn reserve(&mut self, needed: usize) -> bool {
         let shared = &self.client.worker.shared;
-        // The window already limits each connection.
+        // There is no per-connection limit here, because the flow control window already sets one.
         let max = (shared.limits.read_ahead, usize::MAX);
         while self.borrowed + self.reserved < needed {
             if shared.read_ahead.reserve(&self.pool_usage, STEP_BYTES, max) {

@@ -15,7 +15,8 @@ mod tests;
 /// The destination address with the published port, and the client address.
 pub(super) type FlowKey = (SocketAddr, SocketAddr);
 
-/// An active flow is reranked at most once per interval, so that frequent datagrams are cheap.
+/// An active flow's position in the eviction order is updated at most once per interval, so that frequent datagrams are
+/// cheap.
 const RERANK_INTERVAL_MS: u64 = 1000;
 
 /// The eviction order: unconfirmed flows before confirmed ones, then least recently used first.

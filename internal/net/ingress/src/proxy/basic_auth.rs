@@ -47,7 +47,7 @@ pub(super) async fn check(
         };
         // Another request with the same password may have been verified in the meantime.
         let is_correct = is_cached() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
-        // An unknown user's password was compared with another user's hash.
+        // Reject an unknown user even after a match, because the password was compared with another user's hash.
         let user_exists = users.contains_key(&user);
         if !is_correct || !user_exists {
             return Err(Rejection::Unauthorized);

@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::headers::has_token;
 
-/// A smaller response fits in one packet anyway.
+/// A smaller response is not compressed, because it fits in one packet anyway.
 const MIN_BYTES: u64 = 1024;
 /// A window of 128 KiB keeps a zstd encoder below 1 MiB.
 const ZSTD_WINDOW_LOG: u32 = 17;
@@ -39,7 +39,7 @@ fn is_compressible(response: &Response<impl Body>) -> bool {
         headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default().trim();
     let is_text =
         kind.starts_with("text/") || ["json", "xml", "javascript", "wasm"].iter().any(|end| kind.ends_with(end));
-    // An event stream would hold its encoder for hours, and gRPC has its own compression.
+    // Streams are not compressed: an event stream would hold its encoder for hours, and gRPC has its own compression.
     let is_stream = kind == "text/event-stream"
         || kind.starts_with("application/grpc")
         || headers.contains_key(http::header::TRAILER);
@@ -87,7 +87,7 @@ impl Encoder {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.as_str()));
         headers.remove(CONTENT_LENGTH);
         headers.remove(ACCEPT_RANGES);
-        // A strong ETag promises identical bytes.
+        // Weaken a strong ETag, because it promises identical bytes.
         let strong = headers.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""));
         if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag.as_bytes()].concat()).ok()) {
             headers.insert(ETAG, weak);

@@ -23,7 +23,7 @@ pub(super) async fn authorize(
     request: &mut Request<RequestBody>,
 ) -> Result<Option<UpstreamResponse>, Rejection> {
     let copied: Vec<HeaderName> = auth.copy_headers.iter().filter_map(|name| name.parse().ok()).collect();
-    // The application trusts these headers, so clients must not be able to set them.
+    // Remove the client's values of the headers that the auth service sets, because the application trusts them.
     for name in &copied {
         request.headers_mut().remove(name);
     }
@@ -55,7 +55,8 @@ fn auth_request(routed: &Routed<'_>, request: &Request<RequestBody>) -> Result<R
     for name in [CONTENT_LENGTH, CONNECTION, UPGRADE] {
         headers.remove(name);
     }
-    // Some applications treat `%2F` as a slash, and the auth service must authorize the path that they would serve.
+    // Send the path with `%2F` decoded. Some applications treat it as a slash, and the auth service must authorize the
+    // path that they would serve.
     let target = &routed.destination.target;
     let uri = target.slashes_decoded.as_ref().unwrap_or(&target.normalized);
     for (name, value) in [("x-forwarded-method", request.method().as_str()), ("x-forwarded-uri", uri.as_str())] {

@@ -52,7 +52,7 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
     for name in seen.remove {
         headers.remove(name);
     }
-    // After an upgrade to h2c, subsequent requests would bypass routing.
+    // Never forward an upgrade to h2c, because subsequent requests would bypass routing.
     upgrade.filter(|protocol| requests_upgrade && upgradable && !has_token(protocol, "h2c"))
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn clean_response(headers: &mut HeaderMap) {
 /// malformed.
 pub(crate) fn host_of<B>(request: &Request<B>) -> Option<HeaderValue> {
     if let Some(authority) = request.uri().authority() {
-        // User names and passwords must not reach any log.
+        // Strip the user name and password, which must not reach any log.
         let host = authority.as_str().rsplit('@').next().unwrap_or_default();
         return HeaderValue::from_str(host).ok();
     }

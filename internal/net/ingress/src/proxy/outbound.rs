@@ -48,7 +48,7 @@ pub(super) struct Outbound<'a> {
     upload: Option<Arc<Upload>>,
     /// A copy of the request head, for a retry after it was written. `None` if the request must not be sent twice.
     retry_head: Option<(Method, HeaderMap)>,
-    /// Set from the first attempt on an h2c replica onward.
+    /// The state for replaying the request. Set from the first attempt on an h2c replica onward.
     rewind: Option<Rewind>,
     /// Replicas that failed.
     failed_upstreams: Vec<SocketAddr>,

@@ -33,7 +33,7 @@ pub(crate) enum Rejection {
     Unauthorized,
     /// The client cannot be authenticated at the moment.
     AuthUnavailable,
-    /// The host terminates TLS itself, so it requires a separate connection.
+    /// The route has `tls: passthrough`, so the client must open a separate connection for this host.
     Misdirected,
     /// No route for this host and path.
     NoRoute,
@@ -41,7 +41,7 @@ pub(crate) enum Rejection {
     NoReplica,
     /// The daemon cannot accept a dashboard request at the moment.
     DashboardBusy,
-    /// The health check is failing, so other nodes should receive the requests.
+    /// The ingress's own health check fails, so a load balancer should send the requests to other nodes.
     Unhealthy,
     /// No replica was reachable, or its response was interrupted.
     Upstream,

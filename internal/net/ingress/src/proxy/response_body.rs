@@ -26,7 +26,8 @@ pub(crate) struct BorrowedConnection {
     pub(crate) target: InFlightGuard,
     /// `None` for HTTP/2, whose connections are shared.
     pub(crate) connection: Option<Http1Connection>,
-    /// HTTP/2 only: the stream's slot on a connection, and its permit for a wide window.
+    /// HTTP/2 only: the stream's slot on a connection, and its permit for a large flow control window (see
+    /// `Limits::remote_responses`).
     pub(crate) _stream: Option<Box<(Http2Connection, Option<OwnedSemaphorePermit>)>>,
     /// `None` for a request without a body.
     pub(crate) _upload: Option<UploadGuard>,

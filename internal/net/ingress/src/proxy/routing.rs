@@ -91,8 +91,8 @@ impl Destination {
         }
     }
 
-    /// Returns the target as it was sent, unless an application could then serve a path other than the `matched` one
-    /// that routing and authorization used.
+    /// Returns the path and query to forward. Normally this is the target as the client sent it. If an application
+    /// could interpret that as a different path, this is `matched`, the form that routing and authorization used.
     fn forwarded_target<'a>(
         &'a self,
         table: &LiveTable,

@@ -23,7 +23,8 @@ pub(crate) struct Setup<'a> {
 /// The compiled table, which every request and connection consults.
 #[derive(Default)]
 pub(crate) struct LiveTable {
-    /// False before the first table, and while [`Table::is_cut_off`] is set.
+    /// Whether the load balancer health check passes. False before the first table, and while [`Table::is_cut_off`] is
+    /// set.
     pub(crate) can_serve: bool,
     pub(crate) router: Router<Arc<LiveRoute>>,
     /// How TLS connections are handled, for every domain with a route.
@@ -64,7 +65,7 @@ pub(crate) struct Registry {
     upstreams: HashMap<UpstreamKey, Weak<Upstream>>,
     /// Containers that the active table lists.
     listed_containers: HashSet<String>,
-    /// Containers that the active table lists, but that were withdrawn.
+    /// Containers that the active table lists, but that were withdrawn (taken out of routing before they stop).
     withdrawn: HashSet<String>,
     /// The active routes, by name.
     pub(crate) routes: BTreeMap<String, Arc<RouteState>>,
@@ -164,7 +165,8 @@ impl Registry {
             set.starting_until_ms = match (backend.endpoints.is_empty(), backend.is_starting) {
                 (true, true) => u64::MAX,
                 (true, false) => 0,
-                // A container without a health check counts as running before its application is listening.
+                // A service that was starting still counts as starting for a while, because a container without a
+                // health check is running before its application is listening.
                 (false, _) => was_starting.get(&service).map_or(0, |until| setup.wait_until_ms.min(*until)),
             };
             self.starting_until.insert(service, set.starting_until_ms);
@@ -202,7 +204,8 @@ impl Registry {
     }
 
     /// Withdraws every upstream of a container, and returns those that are still in use. If the active table no longer
-    /// lists the container, a later table may restore it, because the container has been restarted by then.
+    /// lists the container, the withdrawal is not remembered: a later table lists the container only if it has been
+    /// restarted.
     pub(crate) fn withdraw(&mut self, container: &str) -> Vec<Arc<Upstream>> {
         if self.listed_containers.contains(container) {
             self.withdrawn.insert(container.to_owned());

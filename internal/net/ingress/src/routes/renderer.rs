@@ -1,7 +1,7 @@
 //! Builds the routing [`Table`] from a view of the cluster state. Does no I/O.
 //!
-//! Every change in the cluster produces a new table on every node, so the table is built from cached sections, one per
-//! deployment. Only the sections of changed deployments are rendered again.
+//! Every change in the cluster produces a new table on every node, so the table is built from cached sections, each
+//! with the routes and published ports of one deployment. Only the sections of changed deployments are rendered again.
 
 use std::collections::BTreeMap;
 
@@ -63,9 +63,11 @@ impl Renderer {
     }
 }
 
-/// Returns whether this node is partitioned: either no other node responds to it and it runs none of the replicas, or
-/// the leader has evicted it as unreachable, which happens only while most nodes can serve. A lost quorum, a mesh-wide
-/// failure or a broken service therefore never takes all nodes out of service.
+/// Returns whether this node is partitioned, and must therefore fail the load balancer health check. There are two
+/// cases. In the first, no other node responds to it and it runs none of the replicas. In the second, the leader has
+/// evicted it (is rescheduling its replicas) because it is unreachable over the WireGuard mesh. The leader does that
+/// only while most nodes are reachable and can run containers. A lost quorum, a mesh-wide failure or a broken service
+/// therefore never takes all nodes out of service.
 fn is_partitioned(view: &View, local_node: NodeId, table: &Table, pings: &PingResults) -> bool {
     let status = view.get::<NodeStatus>(&local_node.to_string());
     // An evicted node stays in service if it has volume data and a local replica of every backend, because those
@@ -81,7 +83,7 @@ fn is_partitioned(view: &View, local_node: NodeId, table: &Table, pings: &PingRe
     let failed_pings = pings.values().filter(|has_responded| !**has_responded).count();
     let mut endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints).peekable();
     let has_only_remote = endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.remote.is_some());
-    // A node whose mesh interface has failed sends no pings.
+    // Check the node status too, because a node whose mesh interface has failed sends no pings.
     let has_detail = |detail: &str| status.is_some_and(|status| status.details.contains_key(detail));
     let has_unreachable_peers = has_detail(MESH_DETAIL) || failed_pings > 0;
     // Check for packet loss too, because retried pings get through a lossy link.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Decrypts values with this node's key.
 pub trait Decryptor: Send + Sync + std::fmt::Debug {
-    /// Returns the data keys of which this node has copies.
+    /// Returns the data keys (the keys that encrypt secrets in the cluster state) that this node can use.
     fn keyring(&self, view: &View) -> Keyring;
 
     /// Returns the routes of a deployment's active revision with their secrets, or `None` if they cannot be decrypted.

@@ -38,7 +38,8 @@ struct Candidate {
     remote: Option<NodeId>,
     /// Whether its node is [`Reachability::Suspect`].
     is_suspect: bool,
-    /// Whether it is a new container that has not passed health verification.
+    /// Whether it is a new container that has not passed health verification, in which a rollout checks that it becomes
+    /// and stays healthy.
     is_unverified: bool,
     /// The revision that it runs.
     revision: u64,
@@ -57,8 +58,8 @@ struct Destination<'a> {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Recipients<'a> {
     destination: Destination<'a>,
-    /// The service that received the traffic in the last stable revision, while it still shares the traffic with the
-    /// destination.
+    /// The service that received the traffic in the last stable revision (the newest one whose rollouts all completed).
+    /// Set only while it still shares the traffic with the destination.
     predecessor: Option<Destination<'a>>,
 }
 
@@ -114,7 +115,7 @@ pub(super) struct Section {
 }
 
 /// Builds a deployment's section. A service's upstreams are its [serving](ReplicaObserved::serving) containers, on this
-/// node and on the nodes that are reachable through the mesh.
+/// node and on the nodes that are reachable through the WireGuard mesh.
 ///
 /// [`Renderer`](super::renderer::Renderer) caches the result, so it must track every kind of record that is read here.
 pub(super) fn section<'a>(
@@ -196,8 +197,8 @@ fn candidates<'a>(
         if impairment == Some(Reachability::Lost) || is_outside_mesh {
             continue;
         }
-        // A container in health verification shares the requests with its predecessor. Connections that the new
-        // container refuses are retried on the predecessor.
+        // A container in health verification shares the requests with the container that it replaces. Connections that
+        // the new container refuses are retried on the old one.
         let overlaps_predecessor = observed.trial == Some(VerificationState::Open)
             && observed.outgoing.is_some()
             && observed.generation == desired.generation;

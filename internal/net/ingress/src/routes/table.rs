@@ -24,8 +24,9 @@ pub struct Table {
     /// itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
-    /// The nodes that are down or evicted, each with its containers that have no replacement. Connections to their
-    /// other containers are closed, because such a node may never stop them. Not cached.
+    /// The nodes that are down or evicted (the leader is rescheduling their replicas), each with its containers that
+    /// have no replacement. Connections to their other containers are closed, because such a node may never stop those
+    /// containers. Not cached.
     #[serde(skip)]
     pub abandoned: BTreeMap<NodeId, BTreeSet<String>>,
     /// Whether this node is partitioned from the replicas, so that a load balancer should prefer other nodes. Not
@@ -44,7 +45,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// Returns this table with the sandbox gateway as the endpoint of all sandbox backends.
+    /// Returns this table with the sandbox gateway (the daemon's listener for requests to sandboxes) as the endpoint of
+    /// all sandbox backends.
     pub(crate) fn with_gateway(&self, gateway: Option<SocketAddr>) -> Cow<'_, Table> {
         let Some(address) = gateway else { return Cow::Borrowed(self) };
         if !self.backends.iter().any(|backend| backend.is_gateway) {

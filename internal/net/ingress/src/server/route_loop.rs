@@ -23,12 +23,12 @@ impl Ingress {
     /// Updates the table whenever the cluster state changes, until `stop` is canceled or the store stops. A change
     /// takes effect within 200 ms. The last table is on disk when this returns.
     ///
-    /// A store without a cluster record has not been populated yet, so the cached table stays active until that record
-    /// exists. After a restart, start this loop only once the store has caught up with its previous state, because an
-    /// older view would restore old routes.
+    /// The cached table stays active until the store (this node's copy of the cluster state) contains the `ClusterMeta`
+    /// record, because the store is not populated before that. After a restart, start this loop only once the store has
+    /// caught up with its previous state, because an older view would restore old routes.
     pub async fn route_loop(&self, store: Arc<dyn Store>, local_node: NodeId, stop: CancellationToken) {
         let (tables, to_cache) = watch::channel(Arc::default());
-        // A slow disk must not delay the next table.
+        // Write the cache concurrently, so that a slow disk does not delay the next table.
         tokio::join!(
             stop.run_until_cancelled(self.watch_state(&*store, local_node, tables)),
             self.write_cache_loop(to_cache, &stop)
@@ -41,7 +41,7 @@ impl Ingress {
         let mut renderer = Renderer::default();
         let mut pings = self.shared.pings.subscribe();
         renderer.pings.clone_from(&pings.borrow());
-        // The first event is a snapshot.
+        // The first event is a snapshot of the entire cluster state, which produces the first table.
         loop {
             tokio::select! {
                 event = watcher.next() => match event {

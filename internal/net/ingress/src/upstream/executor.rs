@@ -5,8 +5,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 tokio::task_local! {
-    /// Cancels the current task. The HTTP/2 library sends each upload in its own task, and offers no other way to
-    /// cancel it.
+    /// The token that cancels the current task. The HTTP/2 library sends each upload in its own task, and offers no
+    /// other way to cancel it.
     pub(crate) static CANCEL_TOKEN: CancellationToken;
 }
 
