@@ -1,7 +1,8 @@
 //! Builds the transactions that allocate and free a node's address ranges. Does no I/O.
 //!
-//! A node allocates a block from the pool when its blocks are full, divides its blocks into subnets, and frees a block
-//! together with its last subnet.
+//! The *pool* (`ipam_pool`) is the range of all container addresses. A *block* is a part of the pool that one node owns
+//! and divides into subnets, one per network. A node allocates another block when its blocks are full, and frees a
+//! block together with its last subnet.
 //!
 //! Invariants:
 //! - a transaction that adds or removes a subnet checks and writes its block, so two such transactions cannot use the
@@ -47,7 +48,8 @@ impl<'a> Addresses<'a> {
         Addresses { view, cluster, node, host_routes }
     }
 
-    /// Registers this node in the mesh. Returns `None` if its record is up to date.
+    /// Writes the `MeshPeer` record that adds this node to the WireGuard mesh. Returns `None` if its record is up to
+    /// date.
     pub(crate) fn join_mesh(
         &self,
         public_key: String,
@@ -151,8 +153,8 @@ impl<'a> Addresses<'a> {
         self.first_free(avoid)
     }
 
-    /// Keeps a conflicting range because the pool is exhausted. The `internal` flag is still updated, because the
-    /// firewall needs it.
+    /// Keeps the recorded range although it is no longer usable, because the pool has no free range. The `internal`
+    /// flag is still updated, because the firewall needs it.
     fn keep_range(&self, recorded: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
         if recorded.internal == spec.internal {
             return None;
@@ -162,8 +164,8 @@ impl<'a> Addresses<'a> {
         Some(transaction)
     }
 
-    /// Reserves the range with a claim, for nodes of an older version that do not support blocks. Only a deployment can
-    /// own a claim.
+    /// Reserves the range with a `Claim` record, for nodes of an older version that do not support blocks. Only a
+    /// deployment can own a claim.
     fn claim_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let Some(owner) = subnet.scope.deployment.clone() else { return };
         let claim = Claim { kind: ClaimKind::Subnet, key: subnet.cidr.to_string(), owner, detail: String::new() };

@@ -36,8 +36,8 @@ pub(crate) use assign::Assignments;
 const MAX_ALLOCATION_ATTEMPTS: u32 = 32;
 /// Maximum number of ranges that Docker may reject for one network before the attempt fails.
 const MAX_REJECTED_RANGES: usize = 8;
-/// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No runtime step takes
-/// longer.
+/// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No step in creating or
+/// starting a container takes longer.
 const RESERVATION_TTL: Duration = Duration::from_secs(200);
 
 pub(crate) struct Bridges {
@@ -47,9 +47,10 @@ pub(crate) struct Bridges {
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// Serializes subnet allocation, because different networks would compete for the same range.
     allocation_lock: tokio::sync::Mutex<()>,
-    /// The networks that were prepared for a one-off container, and when. No record refers to such a container.
+    /// The networks that were prepared for a one-off container (`jaco run`), and when. No record in the cluster state
+    /// refers to such a container.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
-    /// False with a fake engine, where every bridge on the host would look orphaned.
+    /// False in tests with a fake Docker daemon, where every bridge on the host would look orphaned.
     uses_host_engine: bool,
 }
 
@@ -115,8 +116,8 @@ impl Bridges {
         lock.lock_owned().await
     }
 
-    /// Creates, repairs and removes networks one at a time until they match the cluster state. The store must have
-    /// caught up.
+    /// Creates, repairs and removes networks one at a time until they match the cluster state. This node's copy of the
+    /// cluster state must be up to date.
     pub(crate) async fn repair_all(&self, view: &View, cluster: &ClusterMeta) -> Result<(), NetworkError> {
         let node = self.shared.options.node;
         let Some(needed_networks) = needed_networks(view, node) else { return Ok(()) };
@@ -136,7 +137,7 @@ impl Bridges {
                             && matches!(addresses.allocate(scope, spec, &[]), Ok(None))
                     }
                     (Some(_), None) => false,
-                    // The runtime requests the network when it creates the first container.
+                    // Do not create the network yet: `jaco_runtime` requests it when it creates the first container.
                     (None, _) => true,
                 };
             if !is_up_to_date || detached.contains_key(scope) {

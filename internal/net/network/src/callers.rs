@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::local::LocalContainer;
 use crate::tcp_sockets::{self, State, TcpSocket};
 
-/// Pooled connections never close, so their services always wait for the full timeout. A slower request can still
-/// finish during the container's stop grace period.
+/// Maximum wait for the connections to close. A client's connection pool never closes them, so a service with such
+/// clients always waits this long. A slower request can still finish during the container's stop grace period.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -1,4 +1,4 @@
-//! Exposes this node's networking to the runtime and the daemon.
+//! Exposes this node's networking to `jaco_runtime`, which runs the containers, and to the rest of the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -24,10 +24,10 @@ use crate::redirector::Redirector;
 use crate::sandboxes::{self, SandboxNetwork};
 use crate::shared::{Options, Shared};
 
-/// Maximum number of nodes whose throughput one mesh check measures, one at a time.
+/// Maximum number of nodes whose throughput [`Discovery::check_mesh`] measures, one at a time.
 const MAX_SPEED_TESTS: usize = 32;
-/// How long to wait for this node's store to show that a container is withdrawn. Without a leader, the wait always
-/// times out.
+/// How long to wait for this node's copy of the cluster state to show that a stopping container no longer receives
+/// traffic. Without a leader, the wait always times out.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The networking subsystem of this node.
@@ -45,7 +45,7 @@ pub struct Discovery {
 /// The result of a mesh check.
 #[derive(Debug, Clone)]
 pub struct MeshCheck {
-    /// The mesh implementation, or `None` while there is no device.
+    /// The WireGuard implementation, or `None` while there is no device.
     pub device: Option<DeviceKind>,
     /// The nodes that responded.
     pub responded: BTreeMap<NodeId, PeerCheck>,
@@ -103,7 +103,7 @@ impl Discovery {
         }
     }
 
-    /// Waits briefly for other containers to close their connections to a withdrawn container on this node.
+    /// Waits briefly for other containers to close their connections to a container on this node that is about to stop.
     pub async fn await_callers(&self, container: &str) {
         let view = self.shared.options.store.view();
         let found = self.shared.local.borrow().containers().find(|found| found.id == container).cloned();
@@ -120,8 +120,8 @@ impl Discovery {
         }
     }
 
-    /// Stops the resolver and the userspace mesh device, which outlive the control loops so that in-flight requests can
-    /// finish. Blocks briefly.
+    /// Stops the DNS resolver and the userspace WireGuard device, which outlive the control loops so that in-flight
+    /// requests can finish. Blocks briefly.
     pub fn close(&self) {
         self.host.close();
     }
@@ -178,7 +178,7 @@ impl Networks for Discovery {
                 return Err(BridgeError::RevisionGone.into());
             };
             for (scope, settings) in &networks {
-                // Only a one-off container has no generation.
+                // Generation 0 identifies a one-off container (`jaco run`).
                 if replica.generation == 0 {
                     self.bridges.keep_for_one_off(scope);
                 }

@@ -36,7 +36,7 @@ fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
     format!(", and host routes overlap part of the pool ({})", listed.join(", "))
 }
 
-/// Why this node's containers cannot be isolated. No container starts while this is the case.
+/// Why this node's containers cannot be isolated from other networks. No container starts while this is the case.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IsolationError {
     #[error("cannot read the host's routes: {0}")]
@@ -52,7 +52,7 @@ pub(crate) enum IsolationError {
     TaskFailed(#[from] JoinError),
 }
 
-/// Why this node cannot join or check the mesh.
+/// Why this node cannot join or check the WireGuard mesh.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MeshError {
     #[error("cannot load or save the mesh key: {0}")]
@@ -100,7 +100,7 @@ pub(crate) enum SandboxError {
     Engine(#[from] EngineError),
 }
 
-/// Why neither the daemon nor the network helper could execute a request.
+/// Why neither the daemon nor the network helper (`jacod network-helper`) could execute a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
     #[error(
@@ -112,7 +112,7 @@ pub(crate) enum HelperError {
     Failed(String),
 }
 
-/// Why a pass could not set the routes or redirects of every container.
+/// Why a control loop pass could not set the routes or DNAT rules inside every container.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ContainerError {
     #[error(transparent)]

@@ -20,7 +20,7 @@ pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
-/// How many times the table is read before it counts as different. A listing can miss entries while another process
+/// Maximum number of reads before the table counts as modified. A listing can miss entries while another process
 /// modifies any nftables table.
 const MAX_READ_ATTEMPTS: usize = 3;
 
@@ -47,7 +47,7 @@ impl FirewallError {
     }
 }
 
-/// Counts of container connection attempts through the mesh, or of DNS queries, since the table was written.
+/// Counts of container connection attempts through the WireGuard mesh, or of DNS queries, since the table was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
     /// The attempts that JACO's table accepted.

@@ -1,8 +1,8 @@
 //! Implements the network helper, which performs the two operations that the daemon's systemd unit forbids: entering a
 //! container's network namespace, and locking `iptables-legacy`.
 //!
-//! `jaco-network.service` runs [`serve`] as root. A request and its response are one line of JSON each. A daemon that
-//! has the permissions, or finds no helper, does the work itself.
+//! `jaco-network.service` runs [`serve`] as root. A request and its response are one line of JSON each. The daemon
+//! first tries each operation itself, and calls the helper only if that fails.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -175,7 +175,8 @@ async fn execute(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
             Task::Try { address, port } => probe_address(address, port),
         }
     };
-    // A pool thread must not be left in the namespace, so the task runs on a thread that exits afterward.
+    // A thread of Tokio's blocking pool must not be left in the namespace, so the task runs on a thread that exits
+    // afterward.
     tokio::task::spawn_blocking(|| {
         std::thread::Builder::new()
             .spawn(work)?

@@ -1,4 +1,4 @@
-//! Applies the rendered network configuration to this host: DNS, firewall, mesh and routes.
+//! Applies the rendered network configuration to this host: DNS, firewall, WireGuard mesh and routes.
 
 #[cfg(test)]
 mod tests;
@@ -37,17 +37,18 @@ const BOOT_RESET_PERIOD: Duration = Duration::from_secs(300);
 pub(crate) struct Host {
     shared: Arc<Shared>,
     drivers: Mutex<Drivers>,
-    /// Every container start and stop needs a pass, which renders the DNS names in all networks of its deployment.
+    /// Lets concurrent callers of [`Host::sync`] share one pass. Every container start and stop needs a pass, which
+    /// renders the DNS names in all networks of its deployment.
     passes: SharedPass,
-    /// Set when the table, or the links and routes, may have been modified. The next pass then reads them from the
-    /// kernel.
+    /// Set when the nftables table, or the links and routes, may have been modified. The next pass then reads them from
+    /// the kernel.
     pub(crate) check_table: AtomicBool,
     pub(crate) check_routes: AtomicBool,
     /// Results of the last pass, for the other control loops.
     pub(crate) names: watch::Sender<Arc<NameTable>>,
     pub(crate) peers: watch::Sender<Vec<Peer>>,
     pub(crate) container_routes: watch::Sender<BTreeMap<ContainerInstance, ContainerRoutes>>,
-    /// How many times the table was restored after another process modified it.
+    /// The number of times that the nftables table was restored after another process modified it.
     pub(crate) repairs: watch::Sender<u64>,
 }
 
@@ -128,7 +129,8 @@ impl Host {
             return report(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
         let isolated = report(self.apply_firewall(drivers, rendered.policy).map_err(IsolationError::Firewall));
-        // Without the table, remote containers in any network could reach this node's containers.
+        // Remove the mesh if the firewall could not be applied. Otherwise, remote containers in any network could reach
+        // this node's containers.
         let config = if isolated.is_ok() { rendered.mesh } else { None };
         self.apply_mesh(drivers, DesiredMesh { config, unreachable: rendered.unreachable });
         self.container_routes.send_if_modified(|routes| replace(routes, rendered.container_routes));
@@ -168,8 +170,8 @@ impl Host {
         }
         let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < BOOT_RESET_PERIOD);
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
-        // The retry covers a process that is reloading all rules at this moment, and a kernel without
-        // `nft_reject_inet`.
+        // After a failure, retry without the reset rule. Another process may have been reloading all rules, or the
+        // kernel may lack `nft_reject_inet`.
         if firewall.apply(Policy { resets_untracked: resets_unknown, ..policy.clone() }).is_err() {
             drivers.booted_at = None;
             firewall.apply(policy)?;
@@ -216,7 +218,7 @@ impl Host {
         self.drivers().firewall.as_ref()?.attempts().ok()
     }
 
-    /// Stops the resolver and the userspace device. All kernel state remains.
+    /// Stops the resolver and the userspace WireGuard device. All kernel state remains.
     pub(crate) fn close(&self) {
         let mut drivers = self.drivers();
         drivers.is_closed = true;

@@ -8,7 +8,7 @@ use jaco_types::{ClusterMeta, MeshPeer, ranges};
 use crate::netlink::Socket;
 use crate::netlink::routes::{NextHop, Route};
 
-/// The mesh device.
+/// The WireGuard interface of the mesh between the nodes.
 pub(crate) const MESH: &str = "jaco0";
 /// The name prefix of every bridge.
 pub(crate) const BRIDGE_PREFIX: &str = "jaco-";
@@ -31,14 +31,15 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
     let routes = socket.routes()?;
     let main_table = routes.foreign.into_iter().filter(|route| !is_via_bridge(route)).map(|route| route.to);
-    // JACO's own routes in Tailscale's table take precedence over a wider route.
+    // Ignore a Tailscale route that is wider than a cluster range, because JACO's own routes in Tailscale's table take
+    // precedence over it.
     let is_wider = |range: &Ipv4Net| {
         [cluster.ipam_pool, cluster.mesh_cidr]
             .iter()
             .any(|cluster_range| range != cluster_range && range.contains(cluster_range))
     };
     let all = main_table.chain(routes.tailscale.into_iter().filter(|range| !is_wider(range)));
-    // Many VPNs install their default route as two /1 routes.
+    // Ignore /0 and /1 routes: many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));
     let mut found = Vec::from_iter(all.filter(is_relevant));
     found.sort_by_key(|range| (!collides(range), range.prefix_len(), *range));

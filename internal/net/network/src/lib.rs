@@ -1,15 +1,16 @@
-//! Provides container networking on this node: IP addresses, bridges, the mesh to other nodes, isolation and DNS.
+//! Provides container networking on this node: IP addresses, bridges, the WireGuard mesh to other nodes, isolation
+//! between networks, and DNS.
 //!
 //! A `NetworkScope` identifies a network: either one network of one deployment, or an external network. A network has a bridge
 //! and a subnet on each node that needs it.
 //!
 //! `addresses` decides which ranges the node allocates, and `render` derives the node's desired configuration from the
 //! cluster state. Both are pure. `host` applies the result through the `firewall`, `mesh` and `dns` drivers; `bridges`
-//! applies it through Docker, and `redirector` inside the containers. `loops` has the control loops that run them. The
-//! header of `mesh.rs` gives an overview of the mesh.
+//! applies it through Docker, and `redirector` applies it inside the containers, as DNAT rules for stale addresses.
+//! `loops` has the control loops that run them. The header of `mesh.rs` gives an overview of the mesh.
 //!
 //! Invariants:
-//! - a subnet is recorded before its bridge is created, and freed after the bridge is removed;
+//! - a subnet is recorded in the cluster state before its bridge is created, and freed after the bridge is removed;
 //! - a container starts only after the firewall is applied and includes the container's subnet;
 //! - a packet for another node leaves encrypted or not at all;
 //! - the firewall, routes and bridges remain when the daemon stops;

@@ -11,7 +11,7 @@ use jaco_types::{
     DeploymentRevision, DeploymentSpec, NodeId, PingResults, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
 };
 
-/// The state of this node that is not in the store.
+/// The state of this node that is not in the cluster state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocalState {
     /// The cluster's containers on this node; `None` until Docker has listed them.
@@ -22,7 +22,7 @@ pub(crate) struct LocalState {
     pub(crate) host_routes: Vec<Ipv4Net>,
     /// The measured path MTU to each node.
     pub(crate) mtus: BTreeMap<NodeId, u16>,
-    /// Which nodes respond over the mesh.
+    /// Which nodes respond over the WireGuard mesh.
     pub(crate) pings: PingResults,
     /// Published ports that another process is using.
     pub(crate) unavailable_ports: UnavailablePorts,
@@ -85,7 +85,7 @@ impl From<&Container> for LocalContainer {
 }
 
 impl LocalContainer {
-    /// Returns the spec that the container was created from, if the store still has it.
+    /// Returns the spec that the container was created from, if the cluster state still has it.
     pub(crate) fn spec<'a>(&self, view: &'a View) -> Option<(&'a DeploymentSpec, &'a ServiceSpec)> {
         let desired =
             view.get::<ReplicaDesired>(&self.replica).filter(|desired| desired.deployment.as_str() == self.deployment);

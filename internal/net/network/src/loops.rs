@@ -1,7 +1,7 @@
 //! Starts the network control loops, and defines the events that wake each one.
 //!
-//! The main loop reconciles the firewall, the mesh and DNS. Work that waits for another component has its own loop, so
-//! that a slow Docker daemon, a missing leader or an unresponsive node never blocks the main loop.
+//! The main loop reconciles the firewall, the WireGuard mesh and DNS. Work that waits for another component has its own
+//! loop, so that a slow Docker daemon, a missing leader or an unresponsive node never blocks the main loop.
 
 mod accept_rules;
 mod bridges;
@@ -63,7 +63,7 @@ impl LoopBody for MainPass {
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
         let replicas = self.components.shared.options.store.view().count::<ReplicaDesired>();
-        // Bypass the rate limit if another process may have removed the isolation rules.
+        // Bypass the rate limit on passes if another process may have removed the isolation rules.
         if !self.components.host.check_table.load(Ordering::Relaxed) {
             self.limiter.acquire(replicas).await;
         }

@@ -16,16 +16,16 @@
 //!
 //! # How a node joins the mesh
 //!
-//! Nodes exchange nothing but records. Each node writes its own, and derives its entire configuration from its copy of
-//! the cluster state.
+//! Nodes exchange their mesh configuration only as records in the cluster state. Each node writes its own, and derives
+//! its entire configuration from its copy of the cluster state.
 //!
 //! 1. *Outside.* The node generates a key and stores it in a file. It allocates the lowest free address in `mesh_cidr`,
 //!    and writes the address and the public key to its `MeshPeer` record. This requires a leader.
 //! 2. *Alone.* While no other node has such a record, there is no device and no open port.
 //! 3. *Connected.* Every other member with a record is a peer. A peer's *ranges* (WireGuard's allowed IPs) are its mesh
-//!    address, its pool blocks, and the static subnets that it serves. Each range is routed into the device, and is
-//!    accepted as a source only from this peer. A new network in a block that the peer already owns changes nothing
-//!    here.
+//!    address, its blocks (the parts of `ipam_pool` that it owns), and the static subnets from compose files that it
+//!    serves. Each range is routed into the device, and is accepted as a source only from this peer. A new network in a
+//!    block that the peer already owns changes nothing here.
 //! 4. *Measured.* Pings find the largest packet that reaches each peer, which becomes the MTU of its routes. A peer
 //!    that is in contact with the leader but responds to no ping for 6 s is reported as a problem. It remains a peer,
 //!    because the path may recover at any time.
@@ -49,11 +49,12 @@
 //!   part of its LAN.
 //! - The private key stays in its file on the node. The cluster state and its backups contain only the public key.
 //! - Setup waits for neither the leader nor Docker, so a node that starts without a quorum still reaches its peers.
-//!   However, jacod runs its startup check first: a node restored from a snapshot must catch up, and a node with a new
-//!   address needs a response from another node.
+//!   However, jacod first checks whether the host is a clone of a node or was restored from a disk snapshot. A restored
+//!   node must catch up with the cluster state, and a node with a new address must wait for a response from another
+//!   node.
 //! - Existing peers keep their tunnels when the configuration changes. Otherwise, every join would interrupt all
-//!   traffic for a handshake. Only a tun device is restarted, when the first peer with an IPv6 address is added or the
-//!   last one is removed.
+//!   traffic for a handshake. The exception is a tun device, which is restarted when the first peer with an IPv6
+//!   address is added or the last one is removed.
 //!
 //! # Failure handling
 //!

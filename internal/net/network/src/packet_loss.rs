@@ -16,12 +16,12 @@ const ATTEMPTS: usize = 32;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);
 /// Just below the kernel's SYN retransmission timeout.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
-/// How many lost attempts mark the path to a peer as lossy, and how many keep it marked. A link that is merely busy
-/// loses fewer.
+/// The number of lost attempts per burst at which the path to a peer counts as lossy, and the lower number at which it
+/// stays lossy. A link that is merely busy loses fewer.
 const LOST_TO_MARK_LOSSY: usize = 5;
 const LOST_TO_STAY_LOSSY: usize = 2;
-/// How many consecutive bursts mark a link as lossy, and how many clear it. A single burst may coincide with a brief
-/// outage.
+/// The number of consecutive bursts needed to mark this node's link as lossy, and the number needed to clear the mark.
+/// A single burst may coincide with a brief outage.
 const BURSTS_TO_MARK_LOSSY: u32 = 2;
 const BURSTS_TO_CLEAR: u32 = 5;
 
@@ -40,7 +40,8 @@ impl LinkQuality {
     }
 
     /// Records the result of [`measure`]. A peer that responded to no attempt is ignored, because its firewall may drop
-    /// them. A single lossy path does not show which end is at fault.
+    /// them. The link seems lossy only if most paths, and at least two, are lossy, because a single lossy path does not
+    /// show which end is at fault.
     pub(crate) fn record(&mut self, lost: &[usize]) {
         let (threshold, needed) = if self.is_lossy {
             (LOST_TO_STAY_LOSSY, BURSTS_TO_CLEAR)

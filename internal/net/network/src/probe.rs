@@ -95,8 +95,8 @@ pub(crate) fn responding(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>>
     Ok(responded.map(|(address, search)| (address, search.has_lost_first)).collect())
 }
 
-/// Attempts a TCP connection to a mesh address, on the only port that the accept rules open. The remote kernel responds
-/// even if nothing is listening.
+/// Attempts a TCP connection to a mesh address, on `SANDBOX_RELAY_PORT`, the only TCP port that JACO opens in the
+/// host's firewall for the mesh. The remote kernel responds even if nothing is listening.
 pub(crate) async fn responds_to_connect(address: Ipv4Addr, timeout: Duration) -> bool {
     let attempt = tokio::time::timeout(timeout, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
     attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))

@@ -1,5 +1,5 @@
-//! Redirects connections from this node's containers to stale addresses, using DNAT rules in each container's network
-//! namespace. An address is stale if a container resolved it from a name that no longer resolves to it.
+//! Redirects the connections that this node's containers open to stale addresses, using DNAT rules in each container's
+//! network namespace. An address is stale if a container resolved it from a name that no longer resolves to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ use crate::shared::Shared;
 
 /// Maximum number of containers whose rules are set concurrently.
 const MAX_CONCURRENCY: usize = 8;
-/// The first probes after a node recovers may be lost, so the first pass after this delay repeats them.
+/// After a node recovers, idle connections to it are probed: forced to send a packet, which triggers a reset if the
+/// peer is gone. The first probes may be lost, so the first pass after this delay repeats them.
 const RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Redirector {
@@ -47,8 +48,8 @@ struct State {
 
 impl State {
     /// Returns the address ranges whose connections may be half-open. These are the ranges of nodes that have
-    /// recovered, which may have rebooted too quickly to count as lost. If this node has recovered, all ranges are
-    /// returned, because the other nodes may have reset their ends.
+    /// recovered, which may have rebooted too quickly for their connections to be reset. If this node has recovered,
+    /// all ranges are returned, because the other nodes may have reset their ends.
     fn recovered_ranges(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
         let mut recovered_ranges =
             &std::mem::replace(&mut self.suspect_or_lost, names.suspect_or_lost.clone()) - &names.suspect_or_lost;
@@ -173,7 +174,8 @@ impl Redirector {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let published = &self.shared.dns_responses.redirects;
         published.send_modify(|all| all.retain(|id, _| desired.keys().any(|instance| instance.container == *id)));
-        // A container loses its routes when an interface is removed.
+        // Apply the rules again after containers were reconnected, because a container loses its routes when an
+        // interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         if std::mem::replace(&mut state.reconnections, reconnections) != reconnections {
             state.applied.clear();

@@ -31,8 +31,8 @@ struct Resolution {
     service: String,
     index: String,
     /// Whether the address is pinned to this replica, so that no other may substitute for it. This applies if the
-    /// container resolved this specific replica, or is a replica of the same service and must notice when its peer
-    /// fails.
+    /// container resolved the name of this specific replica. It also applies if the container belongs to the same
+    /// service, because it must notice when its peer fails.
     is_of_one: bool,
 }
 
@@ -63,7 +63,8 @@ impl Resolution {
         let substitute = if self.is_of_one { None } else { by_address() };
         match replacement.or(substitute) {
             Some(target) => Some(Redirect::To(target.address)),
-            // A replica on a node that is merely unresponsive is removed from DNS, but may still respond.
+            // Drop packets only if another replica now has the address. A replica on a node that is merely unresponsive
+            // is removed from DNS, but may still respond.
             None => client.reverse(address).filter(|owner| !self.refers_to(owner)).map(|_| Redirect::Nowhere),
         }
     }
@@ -121,9 +122,9 @@ impl ResolvedAddresses {
     }
 }
 
-/// Returns the addresses to which a container's connections must be reset: those on lost nodes, and those of containers
-/// that were replaced while their node could not stop them. Otherwise, the old and the new container of a cache would
-/// each keep some of the clients.
+/// Returns the addresses to which a container's connections must be reset: those on
+/// [lost](jaco_types::Reachability::Lost) nodes, and those of containers that were replaced while their node could not
+/// stop them. Otherwise, the old and the new container of a cache would each keep some of the clients.
 ///
 /// `used` are the addresses that the container has resolved or was redirected to.
 pub(crate) fn lost_addresses(

@@ -1,4 +1,4 @@
-//! Derives a node's desired firewall, mesh, routes and DNS names from the cluster state. Does no I/O.
+//! Derives a node's desired firewall, WireGuard mesh, routes and DNS names from the cluster state. Does no I/O.
 
 mod names;
 #[cfg(test)]
@@ -25,8 +25,7 @@ use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
 pub(crate) use zones::Zones;
 
-/// Maximum number of `keep_client_address` rules, one per port and replica. The userspace listener serves any further
-/// ports.
+/// Maximum number of `keep_client_address` rules, one per port and replica. The ingress proxies any further ports.
 const MAX_PORT_RULES: usize = 1024;
 
 /// The desired network configuration of one node.
@@ -114,7 +113,7 @@ impl<'a> Input<'a> {
         // The host's own networks take precedence over a static subnet.
         fixed.retain(|subnet| !local.host_routes.iter().any(|route| overlap(*route, subnet.cidr)));
         // Two nodes have the same static subnet while its services are rescheduled. The last one in this order receives
-        // the traffic.
+        // the traffic: a responsive node wins, and then the newer record.
         fixed.sort_by_cached_key(|subnet| (!is_unresponsive(view, subnet.node), view.version::<Subnet>(&subnet.key())));
         let fixed = fixed.into_iter().map(|subnet| (subnet.cidr, subnet.node)).collect();
         Input { view, cluster, node, local, scopes, fixed }
@@ -153,7 +152,8 @@ impl<'a> Input<'a> {
         let node = record.node;
         let host: IpAddr = self.view.get::<Node>(&node.to_string())?.address.parse().ok()?;
         let mut ranges: BTreeSet<Ipv4Net> = self.view.on_node::<AddressBlock>(node).map(|block| block.cidr).collect();
-        // A subnet from an older version may be outside any block until its node replaces it.
+        // Add the subnets too: one from an older JACO version may be outside the node's address blocks until its node
+        // replaces it.
         let subnets = self.view.on_node::<Subnet>(node).map(|subnet| subnet.cidr);
         let is_in_no_block = |cidr: &Ipv4Net| {
             self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::containing(*cidr))
@@ -177,7 +177,7 @@ impl<'a> Input<'a> {
     fn kernel_ports(&self) -> Vec<KernelPort> {
         let uses_kernel_forwarding = |port: &&PortRoute| {
             let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
-            // A rule would steal the port from the process that is using it.
+            // Add no rule for a port that another process is using, because the rule would steal its traffic.
             let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port))
                 || jaco_types::is_ingress_port(port.protocol, port.host_port);
             service.is_some_and(|service| service.keep_client_address) && !is_taken

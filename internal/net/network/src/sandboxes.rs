@@ -1,7 +1,7 @@
 //! Creates and removes the sandbox bridges, one for each egress policy.
 //!
-//! No cluster traffic is routed to them, so this node chooses their subnets by itself. The subnets are not recorded,
-//! and are outside the pool.
+//! No cluster traffic is routed to them, so this node chooses their subnets by itself. The subnets are not recorded in
+//! the cluster state, and are outside `ipam_pool`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -44,8 +44,8 @@ pub(crate) fn policy(view: &View) -> SandboxPolicy {
     SandboxPolicy { limits_connections: !egresses.is_empty(), egresses, nodes }
 }
 
-/// Drops the egress policies whose keys collide, so that their bridge gets no rules at all. A key is short enough for a
-/// deployer to brute-force a collision.
+/// Drops the egress policies whose keys (the four-byte hashes in the bridge names) collide, so that their bridge gets
+/// no rules at all. A key is short enough for a deployer to brute-force a collision.
 fn without_key_collisions(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
     let mut key_counts = BTreeMap::<[u8; 4], usize>::new();
     // Include the default policy, because any sandbox can be requested without network access.

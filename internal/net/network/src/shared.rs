@@ -18,14 +18,14 @@ use crate::local::LocalState;
 
 /// The dependencies and settings of a node's networking.
 pub struct Options {
-    /// The container engine.
+    /// The Docker client.
     pub engine: Arc<dyn Engine>,
     /// The cluster state.
     pub store: Arc<dyn Store>,
     /// This node's ID.
     pub node: NodeId,
-    /// The daemon's data directory, which holds the mesh key, the containers' `resolv.conf` files and their resolved
-    /// addresses.
+    /// The daemon's data directory, which holds the WireGuard key, the containers' `resolv.conf` files and their
+    /// resolved addresses.
     pub data_dir: PathBuf,
     /// The network helper's socket.
     pub helper_socket: PathBuf,
@@ -71,8 +71,8 @@ impl Shared {
         self.local.send_if_modified(|local| replace(field(local), value));
     }
 
-    /// Reports or clears a problem. Until isolation is first reported, the status is unknown and other reports are
-    /// dropped.
+    /// Reports or clears a problem. Reports are dropped until the first result of applying the firewall
+    /// (`NetworkProblem::Isolation`) is reported, because the status is unknown before that.
     pub(crate) fn report(&self, problem: NetworkProblem, reason: Option<&str>) {
         self.status.send_if_modified(|status| {
             let first = (problem == NetworkProblem::Isolation).then(NetworkStatus::default);

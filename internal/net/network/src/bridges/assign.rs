@@ -1,7 +1,7 @@
 //! Assigns IP addresses and a `resolv.conf` to containers.
 //!
-//! Docker keeps a statically assigned address, even across restarts, so the resolver can identify a container from its
-//! first packet.
+//! Docker keeps a statically assigned address, even across restarts, so JACO's DNS resolver can identify a container
+//! from its first packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -42,7 +42,8 @@ impl Bridges {
             containers = to_reconnect.len(),
             "recreating a network; its containers keep running"
         );
-        // A manually attached container would block the removal and leave JACO's containers without their network.
+        // Also disconnect containers that were attached manually. They would block the removal and leave JACO's
+        // containers without their network.
         for container in found.containers.iter().filter(|id| !to_reconnect.contains_key(*id)) {
             let outcome = self.engine().disconnect(name, container).await;
             tracing::warn!(
@@ -115,7 +116,7 @@ impl Bridges {
         Ok(connected?)
     }
 
-    /// Makes the runtime inspect its containers again.
+    /// Makes `jaco_runtime` inspect its containers again.
     pub(crate) fn notify_reconnection(&self) {
         self.shared.status.send_modify(|status| status.iter_mut().for_each(|status| status.reconnections += 1));
     }

@@ -28,7 +28,7 @@ impl Bridges {
             .collect()
     }
 
-    /// Keeps a network until the one-off container that needs it exists.
+    /// Keeps a network until the one-off container (`jaco run`) that needs it exists.
     pub(crate) fn keep_for_one_off(&self, scope: &NetworkScope) {
         self.one_offs
             .lock()
@@ -76,8 +76,8 @@ impl Bridges {
             return Ok(());
         }
         let mut bridges = run_blocking(orphans::routed_bridges).await?;
-        // A subnet is recorded before its bridge is created, so a fresh view includes networks that Docker does not
-        // list yet.
+        // A subnet is recorded before its bridge is created, so the current cluster state includes networks that Docker
+        // does not list yet.
         for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {
             bridges.remove(&subnet.scope.bridge_name());
         }

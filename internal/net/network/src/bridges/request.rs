@@ -21,8 +21,8 @@ pub(super) fn new_network(
     labels.insert(label::SUBNET.to_owned(), subnet.cidr.to_string());
     let mut options =
         BTreeMap::from([(BRIDGE_NAME.to_owned(), subnet.scope.bridge_name()), (MTU.to_owned(), mtu.to_string())]);
-    // With its nftables backend, Docker drops mesh packets in its own table, so its filter is disabled for this bridge.
-    // With other backends, Docker's protection stays in place alongside ours.
+    // With its nftables backend, Docker drops packets from other nodes in its own table, so its filter is disabled for
+    // this bridge. With other backends, Docker's protection stays in place alongside ours.
     if nftables {
         options.insert(GATEWAY_MODE.to_owned(), "nat-unprotected".to_owned());
     }

@@ -66,11 +66,13 @@ impl ResolverFiles {
     /// Removes the files that are neither mounted nor reserved.
     pub(super) fn remove_unused(&self, view: &View) {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
-        // A mounted file stays reserved: it may be mounted by another container that is about to be removed.
+        // Reservations only expire. A mount does not end one, because the mount may belong to another container that is
+        // about to be removed.
         reserved.retain(|_, written| written.elapsed() < RESERVATION_TTL);
         let mut mounted: BTreeSet<PathBuf> =
             self.shared.local.borrow().containers().filter_map(|container| self.file_of(container)).collect();
-        // The list above omits containers that Docker cannot inspect.
+        // Also keep the files of this node's replicas, because the list above omits containers that Docker cannot
+        // inspect.
         let replicas = view.on_node::<ReplicaDesired>(self.shared.options.node);
         mounted.extend(replicas.map(|replica| self.file(&replica.deployment, &replica.spec_hash)));
         let files = std::fs::read_dir(self.dir()).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -29,7 +29,7 @@ pub(super) struct Queue<'a> {
     inbox: Inbox,
     /// The first address of each muted subnet, and when it is unmuted.
     muted: BTreeMap<u32, Instant>,
-    /// Before this time, a full queue is the backlog from a restart and not a flood.
+    /// No subnet is muted before this time, because a full queue is then the backlog from a restart and not a flood.
     grace_period_end: Instant,
 }
 

@@ -28,7 +28,8 @@ use super::table::{Client, NameTable};
 use super::tracker::{DelayedResponse, ResponseTracker};
 use crate::local::ipv4;
 
-/// How long a query waits for its container's routes or redirects. This is shorter than the clients' retry timeout.
+/// How long a query waits until its container's routes and redirects (DNAT rules for stale addresses) are up to date.
+/// This is shorter than the clients' retry timeout.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 /// A TCP connection is closed if it sends no query, or reads no response, for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -22,11 +22,12 @@ pub(crate) struct NameTable {
     pub(crate) all_services: HashSet<String>,
     /// All address ranges of the cluster. Reverse lookups for them are never forwarded.
     pub(crate) cluster_ranges: Vec<Ipv4Net>,
-    /// The address blocks of the nodes whose replicas the leader has abandoned, and of the subset of those nodes that
-    /// are lost. This node counts as abandoned only while its Docker daemon is unresponsive, and never as lost.
+    /// `abandoned` has the address blocks of the nodes that are down or evicted, whose replicas may have replacements
+    /// on other nodes. It includes this node only while this node is evicted and its Docker daemon is unresponsive.
+    /// `lost` has the blocks of those other nodes that also do not respond to pings.
     pub(crate) abandoned: Vec<Ipv4Net>,
     pub(crate) lost: Vec<Ipv4Net>,
-    /// The blocks of the other nodes that are suspect or lost.
+    /// The blocks of the other nodes that are suspect or lost; see [`jaco_types::Reachability`].
     pub(crate) suspect_or_lost: BTreeSet<Ipv4Net>,
     /// When this node recovered from being down; `None` if that was long ago.
     pub(crate) recovered_at: Option<u64>,
@@ -47,7 +48,7 @@ pub(crate) struct Client {
     pub(crate) addresses: Vec<Ipv4Addr>,
     /// Its address and gateway in the network that has its default route.
     pub(crate) resolver_route: Option<(Ipv4Addr, Ipv4Addr)>,
-    /// The zones of its networks, starting with the network that has its default route.
+    /// The zones (DNS names) of its networks, starting with the network that has its default route.
     pub(crate) zones: Vec<Arc<Zone>>,
     /// Its `links`: service names by alias.
     pub(crate) links: HashMap<String, String>,
@@ -55,8 +56,8 @@ pub(crate) struct Client {
     pub(crate) upstreams: Vec<SocketAddr>,
     /// Its `dns_search` setting; empty to use the node's search domains.
     pub(crate) search: Vec<String>,
-    /// Whether it has several networks but no routes yet. A connection opened in this state would use the wrong source
-    /// address and hang.
+    /// Whether it has several networks, and JACO has not set the routes inside it yet. A connection opened in this
+    /// state would use the wrong source address and hang.
     pub(crate) waits_for_routes: bool,
     /// Whether it is a sandbox, which has no zones and receives only upstream responses.
     pub(crate) is_sandbox: bool,
@@ -182,8 +183,8 @@ impl Zone {
 }
 
 impl Client {
-    /// Whether any of its networks can reach outside the cluster. The firewall admits queries only from sandboxes that
-    /// can.
+    /// Whether any of its networks can reach outside the cluster. This is assumed for a sandbox, because the firewall
+    /// admits queries only from sandboxes with internet access.
     pub(crate) fn has_egress(&self) -> bool {
         self.is_sandbox || self.zones.iter().any(|zone| !zone.internal)
     }
@@ -198,8 +199,9 @@ impl Client {
         services.map(|service| format!("{}.{}", service.name, service.deployment))
     }
 
-    /// Whether a query from this subnet may be forwarded. A container with external access queries through that
-    /// network, so a query with its address in an internal network may be spoofed by a neighbor.
+    /// Whether a query from this subnet may be forwarded upstream. A container with external access sends its queries
+    /// through a network that is not internal. A query from its address in an internal network is therefore not
+    /// forwarded, because another container may have spoofed it.
     pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
         let is_from_egress_network =
             self.is_sandbox || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal);

@@ -1,5 +1,5 @@
-//! Reports the resolver's responses to the redirector, and delays a response while an outdated redirect would misroute
-//! its addresses.
+//! Reports the resolver's responses to the redirector, which adds DNAT rules (redirects) for addresses that a container
+//! has resolved and that have become stale. Delays a response while an outdated redirect would misroute its addresses.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;

@@ -67,14 +67,14 @@ pub(super) fn count(socket: &Socket) -> Option<u32> {
 /// rules.
 pub(super) fn expire_unanswered_syns() -> io::Result<()> {
     let timeout = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent";
-    // Any other value was set by JACO or by the service's `sysctls`.
+    // Change only the default. Any other value was set by JACO or by the service's `sysctls`.
     let is_kernel_default = std::fs::read_to_string(timeout)?.trim() == "120";
     if is_kernel_default { std::fs::write(timeout, "1") } else { Ok(()) }
 }
 
 pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
-    // All namespaces share one hash table, and a dump locks each bucket. That takes milliseconds, even for a new
-    // container without flows.
+    // Skip the dump if there are no flows. All namespaces share one hash table, and a dump locks each bucket. That
+    // takes milliseconds, even for a new container without flows.
     if count(socket) == Some(0) {
         return Ok(());
     }

@@ -1,5 +1,6 @@
-//! Sets the firewall rules inside a container's network namespace: redirects for stale addresses, resets for
-//! connections to lost replicas, and DNAT from 127.0.0.11 to the cluster's resolver.
+//! Sets the firewall rules inside a container's network namespace: DNAT (redirects) for addresses that it resolved
+//! earlier and that are now stale, TCP resets for connections to replicas that are gone (lost), and DNAT from
+//! 127.0.0.11 to the cluster's resolver.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -52,10 +53,11 @@ impl ContainerRules {
             firewall.replace(&without_resets.table()).map_err(io::Error::other)?;
             tracing::warn!(%error, "cannot reset connections to lost replicas; the kernel module nft_reject_inet is required");
         }
-        // A query with the source address 127.0.0.1 could not leave the container.
+        // Send DNS queries from the container's own address. With the source 127.0.0.1, they could not leave the
+        // container.
         match Socket::routing()?.set_source_towards(DOCKER_DNS, self.own) {
-            // A sandbox such as gVisor has removed the address from the namespace, so none of these rules applies to
-            // the container.
+            // An OCI runtime such as gVisor has removed the address from the namespace, so none of these rules applies
+            // to the container.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
             other => other?,
         }
@@ -66,7 +68,7 @@ impl ContainerRules {
         if self.in_doubt.is_empty() {
             return Ok(());
         }
-        // A connection to a redirected address may have been forwarded to a lost replica.
+        // Also probe connections to redirected addresses, which may have been forwarded to a lost replica.
         reset::trigger_challenge_acks(|remote| {
             self.in_doubt.iter().any(|range| range.contains(remote)) || self.redirects.contains_key(remote)
         })
@@ -94,8 +96,8 @@ impl ContainerRules {
             match *redirect {
                 Redirect::To(target) => {
                     output.push(rule(&to_stale, DnatToAddress(target), "its name leads elsewhere now"));
-                    // The source was selected for the stale address, whose subnet may no longer belong to the target's
-                    // network.
+                    // Masquerade, because the source address was selected for the stale address, whose subnet may no
+                    // longer belong to the target's network.
                     if !self.has_one_address {
                         let redirected = [InRange(Destination, target.into()), Translated];
                         postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));

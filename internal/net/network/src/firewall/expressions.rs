@@ -43,7 +43,7 @@ pub(super) enum Interface {
     Loopback,
     Mesh,
     AnyBridge,
-    /// The mesh or a bridge.
+    /// The WireGuard interface or any of JACO's bridges.
     AnyJaco,
     /// Any sandbox bridge.
     Sandboxes,

@@ -28,9 +28,11 @@ const RATE_METER: &str = "sandbox_rates";
 /// The sets in which the kernel keeps per-sandbox counters.
 pub(super) const METERS: [&str; 2] = [CONNECTIONS_METER, RATE_METER];
 
-/// The node has one conntrack table, often with 65,536 entries, and accepts no new connections at all while it is full.
+/// Maximum number of open connections per sandbox. The node has one conntrack table, often with 65,536 entries, and
+/// accepts no new connections at all while it is full.
 const MAX_CONNECTIONS: i32 = 2000;
-/// A closed connection no longer counts as open, but keeps its conntrack entry for two minutes.
+/// Maximum rate of new connections per sandbox. A closed connection no longer counts as open, but keeps its conntrack
+/// entry for two minutes.
 const MAX_NEW_PER_SECOND: u64 = 50;
 const MAX_NEW_BURST: i32 = 2500;
 
@@ -61,7 +63,7 @@ const SPECIAL_RANGES: [Ipv4Net; 7] = [
 /// The inputs from which the sandbox rules are built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SandboxPolicy {
-    /// The egress policies of all templates in retained revisions.
+    /// The egress policies of all sandbox templates in the stored revisions.
     pub egresses: BTreeSet<Egress>,
     /// The addresses of all nodes.
     pub nodes: BTreeSet<Ipv4Addr>,
@@ -74,7 +76,8 @@ impl SandboxPolicy {
     /// container address ranges.
     pub(super) fn blocked_ranges(&self, cluster_ranges: &[Ipv4Net]) -> Vec<Ipv4Net> {
         let nodes = self.nodes.iter().copied().map(Ipv4Net::from);
-        // The library's aggregation would fail on the last IPv4 address, which the special ranges include.
+        // Merge the ranges here, because `ipnet`'s aggregation would fail on the last IPv4 address, which the special
+        // ranges include.
         let mut all = Vec::from_iter(nodes.chain(cluster_ranges.iter().copied()).chain(SPECIAL_RANGES));
         all.sort_by_key(|range| (range.network(), range.prefix_len()));
         all.dedup_by(|later, earlier| earlier.contains(&*later));

@@ -27,18 +27,19 @@ const SAME_BRIDGE: &str = "same_bridge";
 const INTERNAL: &str = "internal";
 
 /// The chains that count packets before and after the host's other firewalls, with their priorities. The first chain of
-/// each pair counts new connections through the mesh, and the second counts DNS queries.
+/// each pair counts new connections through the WireGuard mesh, and the second counts DNS queries.
 pub(super) const COUNTING_CHAINS: [([&str; 2], i32); 2] =
     [(["before_others", "queries_before_others"], -9), (["behind_others", "queries_behind_others"], 10_000)];
 
-/// Tailscale advertises the addresses of all interfaces as endpoints. If the mesh runs over Tailscale, each tunnel
-/// would be routed through the other.
+/// Tailscale's UDP port, which is blocked inside the mesh. Tailscale advertises the addresses of all interfaces as
+/// endpoints, so if the mesh runs over Tailscale, each tunnel would be routed through the other.
 const TAILSCALE_PORT: u16 = 41641;
 
 /// The inputs from which the table is built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// All address ranges of the cluster: the pool, the mesh range and static subnets. Sorted and without overlaps.
+    /// All address ranges of the cluster: `ipam_pool`, `mesh_cidr` and the static subnets from compose files. Sorted
+    /// and without overlaps.
     pub cluster_ranges: Vec<Ipv4Net>,
     /// The range of the nodes' mesh addresses.
     pub mesh: Ipv4Net,
@@ -50,9 +51,9 @@ pub struct Policy {
     pub ports: Vec<KernelPort>,
     /// What sandboxes may reach.
     pub sandboxes: SandboxPolicy,
-    /// Whether untracked connections from the mesh are reset. Shortly after a boot, such a connection's container is
-    /// gone, and nothing else would notify the client. Later, the connection may just have been idle for longer than
-    /// the conntrack timeout.
+    /// Whether connections from the mesh that have no conntrack entry are reset. This is set only shortly after a boot,
+    /// when such a connection's container is gone and nothing else would notify the client. Later, the connection may
+    /// just have been idle for longer than the conntrack timeout.
     pub resets_untracked: bool,
 }
 
@@ -207,7 +208,8 @@ impl Policy {
                 Drop,
                 "a gateway or mesh address, from outside",
             ),
-            // Both sides send at once, so one of the two packets counts as established.
+            // This must precede the rule for established connections: both Tailscale peers send at once, so one of the
+            // two packets counts as established.
             rule(&[Is(In, Mesh), InRange(Source, self.mesh), ToPort(Protocol::Udp, TAILSCALE_PORT)], Drop, "Tailscale"),
             rule(&[Established], Accept, "answers to the host"),
             rule(&[Is(In, AnyBridge), InRange(Destination, self.mesh)], Drop, "from a container to a mesh address"),

@@ -65,7 +65,8 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
-        // The rules rely on JACO's own table.
+        // Add the rules only after JACO's own nftables table is applied, because it filters the packets that they
+        // accept.
         if !is_isolated(self.shared.status.borrow().as_ref()) {
             return Ok(());
         }

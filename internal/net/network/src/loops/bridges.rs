@@ -15,10 +15,11 @@ use crate::bridges::{Bridges, needed_networks};
 use crate::error::LoopError;
 use crate::shared::Shared;
 
-/// A longer pass would be considered hung. The next pass continues the work.
+/// The watchdog would consider a much longer pass hung. The next pass continues the work.
 const PASS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The inputs of a repair. Most cluster state changes do not affect them, in which case Docker is not queried.
+/// The inputs of [`Bridges::repair_all`]. Most cluster state changes do not affect them, in which case Docker is not
+/// queried.
 #[derive(PartialEq)]
 struct Inputs {
     needed: Option<BTreeMap<NetworkScope, NetworkSpec>>,

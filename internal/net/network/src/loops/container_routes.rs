@@ -37,7 +37,8 @@ impl Pass {
         cluster_id: &str,
         mut desired: BTreeMap<ContainerInstance, ContainerRoutes>,
     ) -> Result<(), HelperError> {
-        // A container loses its routes when an interface is removed.
+        // Set the routes again after containers were reconnected, because a container loses its routes when an
+        // interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         self.applied
             .retain(|instance, routes| reconnections == self.reconnections && desired.get(instance) == Some(routes));

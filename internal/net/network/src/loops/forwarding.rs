@@ -28,7 +28,7 @@ const QUERIES_DROPPED: &str = "another firewall is dropping DNS queries from con
                                from the `jaco-*` interfaces in its input chain (see `nft list chains`); this \
                                problem clears after the next successful query";
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
-/// One connection makes this many attempts within 3 s.
+/// Minimum number of dropped attempts for a report. One TCP connection makes this many attempts within 3 s.
 const MIN_DROPPED: u64 = 3;
 /// How long a drop report lasts. Without traffic, there is no way to tell whether the firewall has been fixed.
 const DROPS_TTL: Duration = Duration::from_secs(600);
@@ -63,7 +63,8 @@ pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
     was_on: bool,
-    /// One for each direction of the mesh and one for the resolver, because a firewall may block only one of them.
+    /// One for each direction of the WireGuard mesh and one for the resolver, because a firewall may block only one of
+    /// them.
     drops: [Drops; 3],
 }
 

@@ -1,4 +1,5 @@
-//! Applies a timeout to the passes that work inside containers, and reports their failures.
+//! Applies a timeout to the control loop passes that set routes or firewall rules inside containers, and reports their
+//! failures.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use jaco_task::TaskContext;
 use crate::error::{ContainerError, HelperError, LoopError};
 use crate::shared::Shared;
 
-/// A longer pass would be considered hung. The next pass continues the work.
+/// The watchdog would consider a much longer pass hung. The next pass continues the work.
 const PASS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs one pass with a timeout. Returns `None` if the daemon shuts down first.

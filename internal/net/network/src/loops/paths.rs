@@ -1,5 +1,5 @@
 //! Measures the path MTU to each node, and reports nodes that are in contact with the leader but unreachable over the
-//! mesh.
+//! WireGuard mesh.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,8 +27,8 @@ const MEASUREMENT_TTL: Duration = Duration::from_secs(25);
 /// Paths whose measurements expire within this window are measured in the same pass.
 const BATCH_WINDOW: Duration = Duration::from_secs(5);
 
-/// The peer properties that identify the path to it. Its ranges are excluded: they change far more often, and on all
-/// nodes at once.
+/// The peer properties that identify the path to it. Its allowed IPs are excluded: they change far more often, and on
+/// all nodes at once.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct PathKey {
     key: PublicKey,

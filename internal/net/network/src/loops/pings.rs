@@ -1,4 +1,5 @@
-//! Pings the other nodes over the mesh to detect unresponsive ones within seconds, as long as the cluster has replicas.
+//! Pings the other nodes over the WireGuard mesh to detect unresponsive ones within seconds, as long as the cluster has
+//! replicas.
 //!
 //! A node probes one peer per second, so the cost does not grow with the cluster. After a missed probe, it probes all
 //! peers. A partitioned node thus detects and reports its state immediately, and the other nodes avoid it before they
@@ -33,8 +34,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 const DOWN_INTERVAL: Duration = Duration::from_secs(25);
 /// The timeout for a new peer's first response. The peer must learn this node's key first.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for a node that is already suspect. A miss resets its connections, which a single lost packet must not
-/// cause.
+/// How long a node may miss probes if its status already shows a fault (missed heartbeats, or a Docker or mesh
+/// failure). Counting it as unresponsive can reset the connections to its containers, which a single lost packet must
+/// not cause.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a node must be unresponsive to count toward the `MeshIsolated` problem. The delay excludes nodes that are
@@ -184,7 +186,8 @@ impl LoopBody for Pass {
         }
         let due = self.probes.due(&store.view(), &Vec::from_iter(peers.iter().map(|peer| peer.node)));
         let due = Vec::from_iter(peers.iter().filter(|peer| due.contains(&peer.node)).cloned());
-        // Publish before probing: a node that is down counts as lost while it has no ping result.
+        // Publish the ping results before probing. Without a result for a node that is down, its containers would
+        // receive no traffic.
         self.publish();
         let probing = async {
             if self.probe(due).await? || self.link.needs_recheck() {

@@ -1,5 +1,5 @@
-//! Writes this node's mesh record and the audit events for firewall repairs, and warns when the address pool is filling
-//! up.
+//! Writes this node's `MeshPeer` record (its WireGuard key and address) and the audit events for firewall repairs, and
+//! warns when the address pool is filling up.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Keeps the containers' redirects for stale addresses up to date, and reports failures.
+//! Keeps the containers' redirects (DNAT rules for addresses that they resolved earlier and that are now stale) up to
+//! date, and reports failures.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Persists address records, because containers keep running across daemon restarts.
+//! Saves the addresses that containers have resolved or were assigned, because containers keep running across daemon
+//! restarts.
 
 use std::fs;
 use std::io;

@@ -12,7 +12,8 @@ use super::{Input, Zones};
 use crate::dns::table::{Client, NameTable};
 use crate::local::{LocalContainer, ipv4, spec_of};
 
-/// A daemon that has just started treats a node recovery within this window as not yet handled.
+/// If this node recovered from being down within this window, a daemon that has just started still probes the
+/// containers' connections.
 const RECENT_RECOVERY_MS: u64 = 300_000;
 
 pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut Zones) -> NameTable {
@@ -23,7 +24,7 @@ pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut 
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
     let mut table = NameTable { cluster_ranges: cluster_ranges.to_vec(), containers, ..NameTable::default() };
     table.recovered_at = recent_recovery(input);
-    // A node that has not been probed yet may well be reachable.
+    // Skip nodes that have not been pinged yet, because they may well be reachable.
     for status in view.list::<NodeStatus>().filter(|status| input.local.pings.contains_key(&status.id)) {
         let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);
         let reachability = status.reachability(&input.local.pings);
@@ -37,7 +38,8 @@ pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut 
             table.lost.extend(blocks());
         }
     }
-    // While Docker works, this node stops its replaced containers itself.
+    // Treat this node's own containers as abandoned only if Docker is unresponsive. While Docker works, this node stops
+    // its replaced containers itself.
     let local_status = view.get::<NodeStatus>(&input.node.to_string());
     if local_status.is_some_and(|status| status.is_evicted() && !status.conditions().can_run) {
         table.abandoned.extend(view.on_node::<AddressBlock>(input.node).map(|block| block.cidr));
@@ -110,7 +112,8 @@ fn container_client(
     // Without a spec, the container has no addresses here, so it resolves the names of the bridge that its query
     // arrives on.
     let Some((spec, service)) = container.spec(input.view) else { return Client::default() };
-    // A stopped container may still list an address whose subnet was reassigned to another network.
+    // Ignore addresses outside the network's subnet: a stopped container may still list an address whose subnet was
+    // reassigned to another network.
     let with_gateway = spec.networks_of(service).into_iter().filter_map(|network| {
         let address = (*container.addresses.get(&network.scope.engine_name())?)?;
         let subnet = input.scopes.get(&network.scope)?.local;
@@ -139,7 +142,8 @@ fn client(
     let networks = spec.networks_of(service);
     let scopes = || networks.iter().filter_map(|network| input.scopes.get(&network.scope));
     let has_egress = scopes().any(|subnets| !subnets.local.internal);
-    // The daemon queries the upstream server from the host, which can reach more than the container is allowed to.
+    // Allow only `dns` servers that the container itself may reach. The daemon queries them from the host, which can
+    // reach more.
     let may_reach = |address: Ipv4Addr| {
         if cluster_ranges.iter().any(|range| range.contains(&address)) {
             return scopes().any(|subnets| subnets.contains(address) && subnets.local.gateway() != address);

@@ -1,8 +1,8 @@
 //! Derives the DNS zone of each network that has a bridge on this node. Does no I/O.
 //!
 //! A zone includes the replicas on all nodes, and every cluster change triggers a pass. A pass therefore reuses each
-//! zone whose inputs are unchanged: its network's subnets, the deployments that may join the network, and the suspect
-//! or lost nodes.
+//! zone whose inputs are unchanged: its network's subnets, the deployments that may join the network, and the nodes
+//! that are not fully reachable (see [`Reachability`]).
 
 #[cfg(test)]
 mod tests;
@@ -178,7 +178,7 @@ fn replica(
     }
 }
 
-/// Returns the container ports that the manifests declare.
+/// Returns the container ports that the compose file and `jaco.yaml` declare.
 fn ports(spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
     let routed = spec.routes.iter().filter(|route| route.service == *name).map(|route| (Protocol::Tcp, route.port));
     let published = service.ports.iter().map(|port| (port.protocol, port.target));
