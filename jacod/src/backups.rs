@@ -1,4 +1,4 @@
-//! Connects repository backups to this node's container runtime and files, and runs the backup schedule.
+//! Connects repository backups to this node's containers and files, and runs the backup schedule.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -26,8 +26,8 @@ use crate::stop_order::BACKUPS;
 /// Schedules have a resolution of one minute.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Starts the backup schedule. It is a service and not a control loop, because the watchdog would treat a backup that
-/// takes hours as a hung pass.
+/// Starts the backup schedule. It is a long-running task (a supervisor service) and not a control loop, because the
+/// watchdog would treat a backup that takes hours as a hung pass.
 pub(crate) fn spawn(supervisor: &Supervisor, backups: &Backups) {
     let backups = backups.clone();
     supervisor.spawn_service(BACKUPS, OnExit::Restart(Backoff::default()), move |context| {

@@ -20,8 +20,8 @@ pub(crate) fn builder(config: &Config) -> Builder {
     Builder::new(Options { memory, ..Options::new(config.hostname.clone(), directory, private, socket) })
 }
 
-/// Starts the cache cleanup. It is a service, because an old Docker daemon may take longer to respond than a control
-/// loop pass is allowed to.
+/// Starts the cache cleanup. It is a long-running task (a supervisor service), because an old Docker daemon may take
+/// longer to respond than a control loop pass is allowed to.
 pub(crate) fn spawn(supervisor: &Supervisor, builder: &Arc<Builder>) {
     let builder = Arc::clone(builder);
     supervisor.spawn_service(CACHE_TASK, OnExit::Restart(Default::default()), move |context| {

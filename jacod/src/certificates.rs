@@ -14,7 +14,7 @@ use jaco_ingress::{Decryptor, Ingress};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, NodeId, RouteSpec};
 
-/// A node that has not applied a challenge within this time counts as unreachable.
+/// A node that does not serve an ACME challenge within this time counts as unreachable.
 pub(crate) const ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct IssuerEnvironment {
@@ -59,7 +59,7 @@ pub(crate) struct NodeKey(pub(crate) Encryption);
 
 impl Decryptor for NodeKey {
     fn keyring(&self, view: &View) -> Keyring {
-        // The ingress then logs each value that it cannot decrypt.
+        // On an error, return no keys. The ingress then logs each value that it cannot decrypt.
         self.0.keyring(view).unwrap_or_default()
     }
 

@@ -77,7 +77,7 @@ pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     /// The address of the TLS API, for operators and joining nodes.
     pub(crate) listen_addr: SocketAddr,
-    /// The address for traffic between nodes: consensus and sessions.
+    /// The address for traffic between nodes: Raft, and the heartbeat connections to the leader.
     pub(crate) cluster_addr: SocketAddr,
     /// Whether the IP address of `listen_addr` and `cluster_addr` was selected automatically, and not set in the file.
     pub(crate) is_address_auto_selected: bool,
@@ -85,9 +85,9 @@ pub(crate) struct Config {
     pub(crate) advertise_ip: Option<IpAddr>,
     /// Additional DNS names and addresses that clients use to reach this node. They are included in its certificate.
     pub(crate) public_names: Vec<PublicName>,
-    /// The control socket.
+    /// The control socket: the Unix socket on which the local `jaco` command reaches the API.
     pub(crate) unix_socket: PathBuf,
-    /// The mesh UDP port.
+    /// The UDP port of the WireGuard mesh.
     pub(crate) wg_port: u16,
     /// Whether the userspace mesh device uses segmentation offload.
     pub(crate) mesh_offload: bool,
@@ -109,7 +109,7 @@ pub(crate) struct Config {
     pub(crate) trusted_proxies: Vec<IpNet>,
     /// `None` disables the access log.
     pub(crate) access_log: Option<AccessLogOptions>,
-    /// The port on which the resolver listens. Containers still send their queries to port 53.
+    /// The port on which the DNS resolver listens. Containers still send their queries to port 53.
     pub(crate) dns_port: u16,
     /// The upstream DNS servers; empty to use the host's.
     pub(crate) dns_forwarders: Vec<SocketAddr>,
@@ -119,7 +119,7 @@ pub(crate) struct Config {
     pub(crate) node_down_after: Duration,
     /// The cluster state quota, in bytes. Once it is reached, operator changes may not increase the state's size.
     pub(crate) store_quota: u64,
-    /// The total blob size, in bytes, at which uploads are rejected.
+    /// The total size of uploaded files (blobs), in bytes, at which uploads are rejected.
     pub(crate) blob_quota: u64,
     /// The disk space for stored container logs, in bytes.
     pub(crate) log_quota: u64,
@@ -146,8 +146,8 @@ pub(crate) struct Config {
     pub(crate) default_monitor: Duration,
     /// The loopback address that serves `/metrics` and `/ready`.
     pub(crate) metrics_addr: SocketAddr,
-    /// The highest feature level that this daemon supports. Not in the file: it depends on the version, except in
-    /// upgrade tests.
+    /// The highest feature level (version of the stored formats) that this daemon supports. Not in the file: it depends
+    /// on the version, except in upgrade tests.
     pub(crate) feature_level: u32,
     /// The version that the daemon reports. Not in the file.
     pub(crate) version: String,

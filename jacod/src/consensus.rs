@@ -20,7 +20,7 @@ pub(crate) struct ClusterConsensus {
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The sessions of all nodes, while this node is the leader.
+    /// The sessions (heartbeat connections) of all nodes, while this node is the leader.
     pub(crate) sessions: SessionTable,
     /// Canceled when all daemon components must be rebuilt.
     pub(crate) rebuild: CancellationToken,

@@ -4,20 +4,21 @@
 //!
 //! The process runs in *cycles*. A cycle builds all components, runs them, and stops them. The first cycle starts with
 //! the process. A new one starts when the node is initialized, joins a cluster, is removed, or turns out to be a clone
-//! or restored from a snapshot. A component's cluster therefore never changes while it runs: a cycle either has
-//! [`parts::ClusterParts`] or it does not.
+//! (a second host with a node's identity) or restored from a disk snapshot. A component's cluster therefore never
+//! changes while it runs: a cycle either has [`parts::ClusterParts`] or it does not.
 //!
 //! # Startup
 //!
 //! 1. [`process`], once: acquires the data directory lock, and then the sockets, the signal handlers and the watchdog.
 //!    They outlive every cycle, so connections wait in their queues between cycles, and no signal is lost.
-//! 2. [`build`]: the ingress starts first, and immediately serves its last known routes. The store is then opened, and
-//!    the other components are wired up. None of them has a task yet.
-//! 3. [`tasks::basic`]: the store monitor, the metrics, the node port, node certificate renewal, and the node's
-//!    session. These let the node find out whether it is a clone or was restored from a snapshot, and catch up.
+//! 2. [`build`]: the ingress starts first, and immediately serves its last known routes. The store (this node's Raft
+//!    copy of the cluster state) is then opened, and the other components are wired up. None of them has a task yet.
+//! 3. [`tasks::basic`]: the store monitor, the metrics, the port for other nodes, node certificate renewal, and the
+//!    node's session (its heartbeat connection to the leader). These let the node find out whether it is a clone or was
+//!    restored from a snapshot, and catch up.
 //! 4. Concurrently, in [`cycle`]:
-//!    - [`tasks::run_workload`] starts once that startup check allows it: the scheduler, the runtime, the routes, and all other
-//!      control loops.
+//!    - [`tasks::run_workload`] starts once that startup check allows it: the scheduler, `jaco_runtime` (which runs the
+//!      containers), the ingress routes, and all other control loops.
 //!    - [`tasks::api`] starts once the store has caught up, or after five seconds. The daemon then reports that it is
 //!      ready.
 //!
@@ -30,7 +31,7 @@
 //! 2. The tasks stop, in the order defined by [`crate::stop_order`].
 //! 3. The ingress finishes its in-flight requests. Its sockets stay open.
 //! 4. The store closes.
-//! 5. DNS and the mesh close.
+//! 5. DNS and the WireGuard mesh close.
 //!
 //! Before the next cycle, a clone or a node restored from a snapshot stops its containers, and a removed node is wiped.
 
@@ -86,7 +87,7 @@ async fn stop_after_failed_check(config: &Config, cluster_id: &str) {
          all components"
     );
     let stopped = startup_check::stop_containers(config, cluster_id);
-    // The next cycle retries, unless the node has caught up by then.
+    // After a timeout, the next cycle stops the remaining containers, unless the node has caught up by then.
     let _elapsed = tokio::time::timeout(CONTAINERS_STOP_TIMEOUT, stopped).await;
 }
 

@@ -1,5 +1,5 @@
-//! Measures demand (request counts from the ingress, and replica resource usage from the runtime), which this node
-//! reports to the leader for autoscaling and rebalancing.
+//! Measures demand (request counts from the ingress, and replica resource usage from Docker), which this node reports
+//! to the leader for autoscaling and rebalancing.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Collects the files for a debug bundle, and reports the state of the daemon's tasks.
 //!
-//! No file contains a secret: no manifests, container environments, third-party labels, keys or tokens. Every field is
-//! listed explicitly, so that a field added to a struct later does not end up in bundles automatically.
+//! No file contains a secret: no compose files or `jaco.yaml`, container environments, third-party labels, keys or
+//! tokens. Every field is listed explicitly, so that a field added to a struct later does not end up in bundles
+//! automatically.
 
 use std::collections::BTreeMap;
 use std::path::Path;

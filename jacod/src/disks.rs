@@ -13,8 +13,8 @@ use rustix::fs::{AtFlags, CWD, StatVfs, StatxFlags};
 const MIN_FREE_BYTES: u64 = 256 << 20;
 const MIN_FREE_INODES: u64 = 10_000;
 
-/// Measures the data disk and Docker's disk, which is the disk of the first Docker directory that is not on the same
-/// disk as `data_dir`. Blocks.
+/// Measures the disk of `data_dir`, and Docker's disk if that is a different one. Docker's disk is that of the first of
+/// `engine_dirs` that is not on the same disk as `data_dir`. Blocks.
 pub(crate) fn measure_disks(data_dir: &Path, engine_dirs: [&Path; 2]) -> Option<Disks> {
     let measure = |dir: &Path| {
         let disk = rustix::fs::statvfs(dir).ok()?;
@@ -29,8 +29,9 @@ pub(crate) fn measure_disks(data_dir: &Path, engine_dirs: [&Path; 2]) -> Option<
     Some(Disks { data: measure(data_dir)?, engine: engine_dir.and_then(measure) })
 }
 
-/// Reports the first of these directories whose disk is read-only or too full for a new container. With `has_pressure`,
-/// a disk needs twice as much free space to recover, so that the report does not flap. Blocks.
+/// Reports the first of these directories whose disk is read-only or too full for a new container. If a shortage is
+/// already reported (`has_pressure`), a disk needs twice as much free space to recover, so that the report does not
+/// flap. Blocks.
 pub(crate) fn pressure(dirs: &[&Path], has_pressure: bool) -> Option<String> {
     let factor = if has_pressure { 2 } else { 1 };
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -43,7 +44,8 @@ pub(crate) fn pressure(dirs: &[&Path], has_pressure: bool) -> Option<String> {
 }
 
 /// Checks the superblock options, which come last in a `mountinfo` line. The mount options are meaningless here,
-/// because the unit makes most mounts read-only. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
+/// because jacod's systemd unit makes most mounts read-only. Since Linux 6.15, ext4 shows `emergency_ro` after an
+/// error.
 fn is_read_only(mounts: &str, mount: u64) -> bool {
     let line = mounts.lines().find(|line| line.split(' ').next().is_some_and(|id| id.parse() == Ok(mount)));
     let options = line.and_then(|line| line.rsplit(' ').next()).unwrap_or_default();

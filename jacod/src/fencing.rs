@@ -19,7 +19,8 @@ pub(crate) fn guard_dir(config: &Config) -> GuardDir {
     GuardDir::new(run_dir.join("guard"))
 }
 
-/// Returns what the runtime needs for exclusive replicas. The node's session renews `lease`.
+/// Returns what `jaco_runtime` needs for exclusive replicas. The node's heartbeat connection to the leader renews
+/// `lease`.
 pub(crate) fn exclusive(config: &Config, lease: LeaseHandle) -> Exclusive {
     let guard = GuardProcess { orders: guard_dir(config), engine_socket: config.docker_socket.clone() };
     Exclusive { lease, clock: Arc::new(BootClock), guard: Arc::new(guard) }

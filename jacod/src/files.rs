@@ -1,5 +1,5 @@
-//! Connects the blob store to the other nodes, selects the directories for files and secrets, and runs the control
-//! loops that maintain them.
+//! Connects the blob store, which holds uploaded files, to the other nodes, selects the directories for files and
+//! secrets, and runs the control loops that maintain them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_INTERVAL), Wake::new(), move |context: TaskContext| {
         let (runtime, blobs) = parts.clone();
         let pass = async move {
-            // A failure is ignored here, because the runtime already reports an unavailable Docker daemon.
+            // A failure is ignored here, because `jaco_runtime` already reports an unavailable Docker daemon.
             drop(runtime.remove_abandoned_helpers().await);
             blobs.collect_garbage().await
         };

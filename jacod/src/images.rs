@@ -25,7 +25,7 @@ use crate::runtime::StoredSpecs;
 pub(crate) const IMAGE_TASKS: [&str; 6] =
     [crate::builds::CACHE_TASK, "image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
-/// The free disk space, in percent, below which Kubernetes also removes images.
+/// A disk with less free space than this, in percent, counts as low. Kubernetes removes images at the same threshold.
 const LOW_DISK_PERCENT: u64 = 15;
 /// How long Docker's registry settings are cached, so that one query serves all blobs of a pull. The query spawns
 /// several processes.
@@ -132,7 +132,8 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
             runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(ignore_transient_cleanup_error)
         })
     });
-    // This is a service, because pushing a large image takes longer than a control loop pass is allowed to.
+    // This is a long-running task (a supervisor service), because pushing a large image takes longer than a control
+    // loop pass is allowed to.
     let pulled_runtime = Arc::clone(runtime);
     supervisor.spawn_service(pulled, OnExit::Restart(Default::default()), move |context| {
         let runtime = Arc::clone(&pulled_runtime);

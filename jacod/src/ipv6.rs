@@ -19,7 +19,7 @@ pub(crate) fn port_address(wants_ipv6: bool) -> IpAddr {
     if wants_ipv6 && host_has_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// Returns the address on which the ingress listens for this configured address. Falls back to IPv4 only if another
+/// Returns the address on which the ingress listens for this configured address. Listens on IPv4 alone if another
 /// process uses the port for IPv6.
 pub(crate) fn listener_address(configured: SocketAddr, wants_ipv6: bool) -> SocketAddr {
     let dual_stack_address = dual_stack(configured);
@@ -39,8 +39,8 @@ pub(crate) fn listener_address(configured: SocketAddr, wants_ipv6: bool) -> Sock
     }
 }
 
-/// Returns the addresses at which retained listeners still match the configured address. `wants_ipv6` is `None` until
-/// the cluster's default is known.
+/// Returns the addresses that a listener kept from an earlier run may be bound to, for this configured address.
+/// `wants_ipv6` is `None` until the cluster's default is known.
 pub(crate) fn matching_addresses(configured: SocketAddr, wants_ipv6: Option<bool>) -> Vec<SocketAddr> {
     let dual_stack_address = dual_stack(configured);
     match wants_ipv6 {

@@ -2,7 +2,7 @@
 //!
 //! The ports are bound before anything else is built, even on a node without a cluster. A port conflict is therefore
 //! reported at startup, and not just after the node has joined a cluster. While the node is not part of a cluster,
-//! connections to the two cluster ports are closed immediately.
+//! connections to `listen_addr` and `cluster_addr` are closed immediately.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::config::Config;
 /// The delay after a failed `accept`, because the process may be out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Non-blocking listening sockets. Connections wait in their queues between cycles.
+/// Non-blocking listening sockets. Connections wait in their queues between cycles (runs of the daemon's components).
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// `cluster_addr`: other nodes.

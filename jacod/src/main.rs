@@ -1,6 +1,7 @@
 //! Runs `jacod`, the JACO node daemon.
 //!
-//! The daemon contains the control plane, the scheduler, the container runtime and the ingress.
+//! The daemon contains the control plane, the scheduler, the component that runs containers through Docker, and the
+//! ingress.
 
 mod allocator;
 mod backups;
@@ -246,8 +247,8 @@ fn run_daemon(config: Config) -> anyhow::Result<()> {
 }
 
 fn run_freezer(socket: &std::path::Path) -> anyhow::Result<()> {
-    // `pkill jacod` must not stop the freezer before it has unpaused the containers. It exits by itself when the daemon
-    // does.
+    // `pkill jacod` must not stop this process before it has unpaused the containers that it paused for a backup. It
+    // exits by itself when the daemon does.
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
     jaco_guard::freeze(socket, std::io::BufReader::new(std::io::stdin()), std::io::stdout())?;
     Ok(())

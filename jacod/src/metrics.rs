@@ -67,7 +67,7 @@ impl Observer for CommitLatency {
     }
 }
 
-/// Measures the duration of applies, from the request to its response.
+/// Measures the duration of `jaco apply` calls, from the request to its response.
 #[derive(Clone)]
 pub(crate) struct ApplyDuration(Histogram);
 

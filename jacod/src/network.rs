@@ -68,7 +68,7 @@ impl NodeNetwork for LocalNetwork {
             let problems = NetworkProblem::KEYS
                 .iter()
                 .filter_map(|(problem, key)| Some(((*key).to_owned(), problems.remove(problem)?)));
-            // `jaco doctor` cannot inspect Docker's disk by itself.
+            // Add the disk pressure from the node status, because `jaco doctor` cannot inspect Docker's disk by itself.
             let details = view.get::<NodeStatus>(&self.node.to_string()).map(|status| &status.details);
             let pressure = details.and_then(|details| details.get_key_value(DISK_PRESSURE_DETAIL));
             let problems = problems.chain(pressure.map(|(key, reason)| (key.clone(), reason.clone()))).collect();

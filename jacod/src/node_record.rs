@@ -6,7 +6,7 @@ use jaco_types::{Node, NodeId};
 
 use crate::config::Config;
 
-/// Returns this node's record, without its keys. The API and the node port may be on different addresses.
+/// Returns this node's record, without its keys. `listen_addr` and `cluster_addr` may have different IP addresses.
 pub(crate) fn local_node_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
     Node {
         id,

@@ -1,4 +1,4 @@
-//! Calls the daemons of other nodes, on the node-only port.
+//! Calls the daemons of other nodes, on their `cluster_addr`.
 
 mod streams;
 

@@ -49,8 +49,8 @@ impl LoopBody for Expiry {
             commit(&self.store, transaction).await?;
         }
         if has_steps {
-            // Each step wakes this loop. On a leader whose clock is ahead, each step would otherwise trigger the next
-            // without any delay.
+            // Pause, because each committed step wakes this loop. On a leader whose clock is ahead, each step would
+            // otherwise trigger the next without any delay.
             context.shutdown.run_until_cancelled(tokio::time::sleep(BUSY_INTERVAL)).await;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Implements `jacod recover`, which makes this node the only member of its cluster after a permanent quorum loss.
 //!
-//! The node starts a new incarnation of the cluster, which rejects the old nodes until they rejoin. The daemon must be
-//! stopped.
+//! The node gives the cluster a new incarnation ID. The old nodes still have the previous ID, so they are rejected
+//! until they rejoin. The daemon must be stopped.
 
 use std::path::PathBuf;
 
@@ -38,10 +38,10 @@ pub(crate) struct RecoverArguments {
 pub(crate) struct Recovered {
     data_dir: PathBuf,
     cluster_id: String,
-    /// The last log index of the old incarnation on this node.
+    /// This node's last Raft log index before the recovery.
     state_index: u64,
     hostname: String,
-    /// The hostnames of the other nodes in the old incarnation.
+    /// The hostnames of the other nodes that were members before the recovery.
     old_nodes: Vec<String>,
 }
 

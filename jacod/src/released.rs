@@ -1,4 +1,4 @@
-//! Tests that the released commands and flags still exist. `tests/released/README.md` explains the record.
+//! Tests that the released commands and flags still exist. `tests/released/README.md` explains how they are recorded.
 
 #[path = "../../tests/released/code/command_line.rs"]
 mod command_line;

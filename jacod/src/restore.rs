@@ -1,7 +1,7 @@
 //! Implements `jacod restore`, which restores a cluster from a backup with this node as its only member.
 //!
-//! The node starts a new incarnation of the cluster, which rejects the old nodes until they rejoin. The daemon must be
-//! stopped.
+//! The node gives the cluster a new incarnation ID. The old nodes still have the previous ID, so they are rejected
+//! until they rejoin. The daemon must be stopped.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

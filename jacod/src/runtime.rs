@@ -1,4 +1,5 @@
-//! Builds the container runtime, and connects it to the network, the ingress and the store.
+//! Builds the runtime (`jaco_runtime`, which runs this node's containers through Docker), and connects it to the
+//! network, the ingress and the cluster state.
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@ use jaco_types::{Node, UserError};
 use crate::other_nodes::OtherDaemons;
 use crate::stop_order::{SANDBOX_GATEWAY, SANDBOXES};
 
-/// The caller applies its own, shorter timeout.
+/// Timeout for asking another node to start a sandbox. The caller applies its own, shorter timeout.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Peers for OtherDaemons {
@@ -30,7 +30,8 @@ impl Peers for OtherDaemons {
     }
 }
 
-/// Binds the listener to which the ingress forwards sandbox requests. They wait in its queue until the gateway runs.
+/// Binds the listener to which the ingress forwards sandbox requests. They wait in its queue until the sandbox gateway,
+/// which passes them to the sandboxes, runs.
 pub(crate) fn gateway_listener() -> std::io::Result<TcpListener> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listener.set_nonblocking(true)?;

@@ -104,7 +104,8 @@ impl SessionSource for NodeReporter {
     }
 }
 
-/// Forwards the events of this node's session: lease renewals, quorum contact, and the node's removal.
+/// Forwards the events of this node's session: renewals of the lease for exclusive replicas, quorum contact, and the
+/// node's removal.
 pub(crate) struct SessionReceiver {
     pub(crate) lease: LeaseHandle,
     pub(crate) replicated_store: ReplicatedStore,

@@ -1,7 +1,7 @@
 //! Stops the containers when the daemon is stopped because the host is shutting down.
 //!
 //! systemd stops the daemon before Docker. Containers left for Docker to stop would shut down without DNS and without
-//! the mesh.
+//! the WireGuard mesh.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const EXTENSION_MICROS: u32 = 30_000_000;
 
 /// Returns immediately if only the daemon is stopping.
 pub(crate) async fn stop_containers(config: &Config, runtime: &Runtime) {
-    // The unit's `ExecStop` creates this directory, because the daemon is not permitted to query systemd.
+    // The unit's `ExecStop` creates this directory if the host is shutting down, because the daemon is not permitted to
+    // ask systemd itself.
     if std::fs::remove_dir(config.unix_socket.with_file_name("shutting-down")).is_err() {
         return;
     }

@@ -228,7 +228,8 @@ impl RetainedDns {
     }
 }
 
-/// Retains the sockets of published ports: in this process for the next cycle, and in systemd for the next process.
+/// Retains the sockets of published ports: in this process for the next cycle (run of the daemon's components), and in
+/// systemd for the next process.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedPorts(Mutex<BTreeMap<(Protocol, u16), OwnedFd>>);
 

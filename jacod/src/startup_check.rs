@@ -13,7 +13,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A check that takes longer than this is logged.
 const SLOW_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The results of the store's startup check of this node's disk.
+/// The results of the check whether this host is a clone or was restored from a snapshot.
 pub(crate) type Checks = watch::Receiver<SelfCheck>;
 
 /// Waits for a result that satisfies `is_wanted`. Never returns if the store is gone.
@@ -25,8 +25,9 @@ pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) ->
     }
 }
 
-/// Waits until the node may run containers, and returns the result at that point. Returns `None` if the node turns out
-/// to be a clone after it has opened a session. On any other clone, it never returns.
+/// Waits until the node may run containers, and returns the result at that point. Never returns if the first result is
+/// that the host is a clone. Returns `None` if the host first looks restored from a snapshot, and turns out to be a
+/// clone while it catches up.
 pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
     let is_finished = |check: &SelfCheck| check.startup_action().is_some();
     if tokio::time::timeout(SLOW_CHECK_TIMEOUT, until(checks, is_finished)).await.is_err() {
@@ -36,7 +37,8 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
         StartupAction::StopPermanently { original } => {
             tracing::error!("{}", jaco_api::clone_error(&original).message);
             stop_containers(config, cluster_id).await;
-            // The kernel mesh outlives the daemon, and would attract the node's traffic to this host.
+            // Remove the kernel's WireGuard interface. It outlives the daemon, and would attract the node's traffic to
+            // this host.
             if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
                 tracing::warn!(%error, "cannot remove the mesh from this clone; run `jacod clean-network` to remove it");
             }

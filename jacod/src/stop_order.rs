@@ -59,7 +59,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
         DATA_KEY_LOOP,
         AUTHORITY,
     ],
-    // These stop after the runtime, which needs them: its image pulls would otherwise fail and be reported, and its
+    // These stop after `jaco_runtime`, which needs them: its image pulls would otherwise fail and be reported, and its
     // container removals wait for the last log lines.
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,

@@ -1,4 +1,4 @@
-//! Connects the stored container logs to Docker, the runtime and the other nodes, and runs their tasks.
+//! Connects the stored container logs to Docker, `jaco_runtime` and the other nodes, and runs their tasks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ pub(crate) fn build(
     })
 }
 
-/// Returns the disk space at a path. A disk that cannot be measured counts as empty, so that no lines are deleted.
+/// Returns the disk space at a path. A disk that cannot be measured counts as having unlimited free space, so that no
+/// lines are deleted.
 fn space_at(dir: &Path) -> DiskSpace {
     let Some((free, size)) = dir.ancestors().find_map(|dir| jaco_fs::disk_space(dir).ok()) else {
         return DiskSpace { free: u64::MAX, reserve: 0 };
@@ -91,7 +92,7 @@ fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSett
     });
 }
 
-/// Adapts the stored logs for the runtime.
+/// Adapts the stored logs for `jaco_runtime`.
 pub(crate) struct LocalLogs {
     logs: Logs,
     followed: std::sync::Mutex<FollowedContainers>,

@@ -1,4 +1,5 @@
-//! Withdraws a container from the ingress, DNS and the other nodes before the runtime stops it.
+//! Stops the traffic to a container before `jaco_runtime` stops it: removes it from the ingress and DNS, on this node
+//! and the others.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Holds this node's certificate and keys, the CAs that it trusts, and its join record.
+//! Holds this node's certificate and keys, the CAs that it trusts, and the record of which cluster it has joined.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Trust {
         Ok(Acceptor::api(self.server_options())?)
     }
 
-    /// Returns the TLS acceptor for the node port.
+    /// Returns the TLS acceptor for `cluster_addr`, the port for other nodes.
     pub(crate) fn nodes_acceptor(&self) -> anyhow::Result<Acceptor> {
         Ok(Acceptor::nodes(self.server_options())?)
     }

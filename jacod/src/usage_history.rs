@@ -63,7 +63,7 @@ impl Sampler {
         let mut route_stats = (Instant::now(), self.ingress.stats().routes);
         let mut recent_responses = RecentResponses::default();
         let mut disk_watches = DiskForecasters::default();
-        // This starts the first period, which would otherwise have no sample and lose its requests.
+        // This reading starts the first sampling period, which would otherwise have no sample and lose its requests.
         self.runtime.usage_in(&mut period).await;
         loop {
             // A sample covers the interval that has just ended.

@@ -1,4 +1,4 @@
-//! Adapts this node's runtime for the volume commands.
+//! Gives the `jaco volume` commands access to this node's volumes and containers, through `jaco_runtime`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

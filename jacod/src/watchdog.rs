@@ -1,8 +1,8 @@
 //! Feeds the systemd watchdog while the daemon's tasks make progress.
 //!
 //! A hung daemon stops feeding it, and systemd kills and restarts the daemon. Progress means that control loops finish
-//! their passes, and that consensus and the container runtime still respond. A timer alone would keep firing while they
-//! are hung.
+//! their passes, and that Raft and `jaco_runtime` (which runs the containers) still respond. A timer alone would keep
+//! firing while they are hung.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::sockets;
 
 /// A task without progress for this long is hung: every call in a pass has a much shorter timeout.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum time between two cycles, when there are no tasks. The wipe after a node removal may take 90 s.
+/// Maximum time between two cycles (runs of the daemon's components), when there are no tasks. The cleanup after a node
+/// removal may take 90 s.
 const BETWEEN_CYCLES_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many times the watchdog is fed per systemd watchdog timeout.
 const FEEDS_PER_TIMEOUT: u32 = 3;

@@ -19,7 +19,8 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if files cannot be moved. A Docker failure is only logged, and the containers remain.
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
-    // Keep the guard's container list and the firewall rules as long as a container may remain.
+    // As long as a container may remain, keep the firewall rules, and the container list of `jacod guard`, which stops
+    // exclusive replicas.
     if remove_containers(config, cluster_id).await {
         if let Err(error) = crate::fencing::guard_dir(config).write(&jaco_guard::GuardSpec::default()) {
             tracing::warn!(%error, "cannot clear the guard's lease and container list");

@@ -1,7 +1,7 @@
 //! Overrides the values in a node's configuration file with the cluster-wide settings.
 //!
-//! The daemon keeps a copy of the cluster record next to the node certificate. This lets `jacod config` show the
-//! effective values without opening the store, which only one process may do.
+//! The daemon keeps a copy of the cluster record (`ClusterMeta`) next to the node certificate. This lets `jacod config`
+//! show the effective values without opening the Raft store, which only one process may do.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use super::Config;
 
 /// The path of the copy, relative to the data directory. It is moved and deleted together with the node certificate.
 const CLUSTER_FILE: &str = "node/cluster.json";
-/// The node's join record.
+/// The file that records which cluster the node has joined.
 const JOIN_FILE: &str = "node/join.json";
 
 /// This node's name in its cluster, and the cluster record.

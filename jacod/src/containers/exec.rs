@@ -12,8 +12,8 @@ use jaco_runtime::interactive::{Action, Event, Events, Input, Inputs, start_acti
 use jaco_runtime::{ExecCommand, Runtime, TerminalSize};
 use jaco_types::UserError;
 
-/// Starts a session. A command that cannot start fails the call, whereas a failed action is reported as the last
-/// response.
+/// Starts an exec session. If a plain command cannot start, the call fails. If an action (a one-off container, a file
+/// copy or a port forward) fails, the error is the last message of the response stream.
 pub(super) async fn start(
     runtime: &Arc<Runtime>,
     exec: AuthorizedExec,

@@ -1,4 +1,5 @@
-//! Builds the components of one cycle in stages, each of which depends only on earlier stages.
+//! Builds the components of one cycle (one run of the daemon between membership changes) in stages, each of which
+//! depends only on earlier stages.
 
 mod api;
 mod base;

@@ -13,7 +13,7 @@ use super::tasks;
 use crate::stop_order::STOP_ORDER;
 use crate::{node_address, shutdown, sockets, startup_check};
 
-/// How long the API waits at startup for the node to apply everything that it acknowledged earlier.
+/// How long the API waits at startup for the node to apply all Raft log entries that it acknowledged before it started.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeouts for tasks to stop, and for the ingress to finish its in-flight requests.
@@ -61,8 +61,8 @@ impl Cycle {
         }
     }
 
-    /// Starts the workload tasks once the startup check allows it. Completes if a later check result requires them to
-    /// stop.
+    /// Starts the workload tasks once the startup check (for a clone, or a restore from a disk snapshot) allows it.
+    /// Completes if a later check result requires them to stop.
     async fn run_workload(&self) -> CycleEnd {
         let Some(cluster) = &self.parts.cluster else {
             tasks::work::start(&self.parts);
@@ -78,9 +78,9 @@ impl Cycle {
         CycleEnd::CheckFailed { cluster_id }
     }
 
-    /// Opens the API once this node has applied everything that it acknowledged before it started, so that no response
-    /// is older than one given before a restart. Without a quorum, the API opens anyway, with a warning. The daemon is
-    /// ready once the API responds.
+    /// Opens the API once this node has applied all Raft log entries that it acknowledged before it started, so that no
+    /// response is older than one given before a restart. Without a quorum, the API opens anyway, with a warning. The
+    /// daemon is ready once the API responds.
     async fn open_api(&self) {
         let Base { config, replicated_store, .. } = &self.parts.base;
         let caught_up = async {
@@ -142,7 +142,7 @@ impl Cycle {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.parts.monitoring.ready.store(false, Ordering::Release);
-        // Transfer leadership first: this node learns about the new leader through requests on the node port, which
+        // Transfer leadership first: this node learns about the new leader through requests on `cluster_addr`, which
         // closes below.
         replicated_store.step_down().await;
         let report = supervisor.stop(&STOP_ORDER.concat(), STOP_TIMEOUT).await;
@@ -151,7 +151,8 @@ impl Cycle {
         }
         self.parts.frontend.ingress.stop(INGRESS_STOP_TIMEOUT).await;
         replicated_store.shutdown().await;
-        // This comes last, because containers need DNS and the userspace mesh until the next process takes over.
+        // This comes last, because containers need DNS and the userspace WireGuard device until the next process takes
+        // over.
         self.parts.workload.discovery.close();
         tracing::info!(
             tasks = report.joined.len(),

@@ -83,7 +83,7 @@ pub(super) struct Data {
     pub(super) builder: Arc<Builder>,
     pub(super) images: Arc<Images>,
     pub(super) logs: Logs,
-    /// The same logs, as used by the runtime and the sandboxes.
+    /// The same logs, as used by `jaco_runtime` and the sandboxes.
     pub(super) local_logs: Arc<LocalLogs>,
     pub(super) history: Arc<History>,
 }
@@ -93,7 +93,7 @@ pub(super) struct Workload {
     pub(super) runtime: Arc<Runtime>,
     pub(super) discovery: Arc<Discovery>,
     pub(super) volumes: Volumes,
-    /// This node's lease for running exclusive replicas.
+    /// This node's lease from the leader for running exclusive replicas, which must never run on two nodes at once.
     pub(super) lease: LeaseHandle,
 }
 
@@ -101,7 +101,7 @@ pub(super) struct Workload {
 pub(super) struct ControlPlane {
     pub(super) deployments: Deployments,
     pub(super) scheduling: Scheduling,
-    /// The sessions of all nodes, while this node is the leader.
+    /// The sessions (heartbeat connections) of all nodes, while this node is the leader.
     pub(super) sessions: SessionTable,
 }
 

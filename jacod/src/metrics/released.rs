@@ -64,7 +64,8 @@ async fn names_types_and_labels() {
     supervisor.stop(&[], Duration::from_secs(5)).await;
     ingress.stop(Duration::from_secs(5)).await;
     store.shutdown().await;
-    // A metric that appears only with some record would otherwise escape the record.
+    // Check that this node serves every documented metric. Otherwise, a metric that needs a certain record in the
+    // cluster state would be missing from `metrics.txt` unnoticed.
     for cell in include_str!("../../../docs/reference/jacod.md").split("`jaco_").skip(1) {
         let name = cell.split(['`', '{']).next().unwrap().trim_end_matches("_total");
         assert!(served.contains(&format!("# TYPE jaco_{name}")), "the manual has jaco_{name}, and this node does not");
@@ -160,7 +161,8 @@ fn text_under_load(store: &ReplicatedStore) -> String {
     text
 }
 
-/// The series of both texts, but only of the metrics that the daemon serves: it declares each, even without a series.
+/// Collects the series from both texts, but only for the metrics that `served` declares. The daemon declares each of
+/// its metrics, even one without a series.
 fn interface(served: &str, under_load: &str) -> Interface {
     let declared: BTreeSet<&str> = served.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let mut without_series = declared.clone();

@@ -27,7 +27,8 @@ impl Revocations {
             };
             match event {
                 Some(Event::Batch(batch)) => self.observe(&batch, clock.now_ms()),
-                // A snapshot does not show when this node could have learned about a revocation.
+                // Record nothing for a snapshot of the cluster state, which does not show when this node could have
+                // learned about a revocation.
                 Some(Event::Snapshot(_)) => {}
                 None => return context.shutdown.cancelled().await,
             }

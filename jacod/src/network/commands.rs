@@ -22,7 +22,7 @@ pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
 }
 
 pub(crate) fn clean(config: &Config) -> anyhow::Result<()> {
-    // A daemon that manages this host's network holds this port.
+    // Bind the DNS port as a lock: a daemon that manages this host's network holds it.
     let port = config.dns_port;
     let _lock = DnsSockets::bind(port)
         .with_context(|| format!("cannot bind port {port}; stop jacod first, and run this command as root"))?;

@@ -1,4 +1,4 @@
-//! Opens the store and connects it to the other nodes.
+//! Opens the store (this node's Raft copy of the cluster state) and connects it to the other nodes.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ pub(super) async fn open(
     })
 }
 
-/// Makes calls to other nodes fail unless the node presents the key in its record.
+/// Makes calls to other nodes fail unless the node presents the key that the cluster state records for it.
 fn pin_node_keys(node_client: &NodeClient, store: &Arc<dyn Store>) {
     // Use a weak reference: the store owns the node client, so a strong one would keep the store alive after the cycle
     // ends.

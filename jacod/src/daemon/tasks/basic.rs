@@ -17,7 +17,7 @@ use crate::sessions::{NodeReporter, SessionReceiver};
 use crate::startup_check;
 use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 
-/// The interval at which consensus is pinged and a heartbeat is sent to the watchdog.
+/// The interval at which the Raft task is pinged and its progress is reported to the watchdog.
 const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which unused connections to other nodes are closed.
 const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,8 +50,8 @@ fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
     );
 }
 
-/// Monitors the store. An I/O error in the log or a snapshot stops the daemon, which could otherwise acknowledge writes
-/// without persisting them.
+/// Monitors the store. An I/O error in the Raft log or a snapshot stops the daemon, which could otherwise acknowledge
+/// writes without persisting them.
 fn spawn_store_watch(base: &Base) {
     let (replicated_store, config) = (base.replicated_store.clone(), base.config.clone());
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
@@ -90,7 +90,7 @@ fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
     });
 }
 
-/// Closes all connections to a cluster port while this node is not part of a cluster.
+/// Closes all connections to `listen_addr` or `cluster_addr` while this node is not part of a cluster.
 fn spawn_reject_all(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
     let listener = listener.try_clone();
     base.supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context| {
@@ -102,7 +102,7 @@ fn spawn_reject_all(base: &Base, name: &'static str, listener: &std::net::TcpLis
     });
 }
 
-/// Serves the port for other nodes: consensus, sessions, certificates and logs.
+/// Serves the port for other nodes: Raft, heartbeats, certificates and logs.
 fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster: &ClusterParts, api: &Api) {
     let api = InternalApi::new(InternalParts {
         store: Arc::clone(&base.store),
@@ -143,7 +143,7 @@ fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
     renewal.spawn(&base.supervisor);
 }
 
-/// Maintains this node's session with the leader.
+/// Maintains this node's session: its heartbeat connection to the leader.
 fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
     let Parts { base, control_plane, workload, .. } = parts;
     let client = Arc::new(SessionClient::new(

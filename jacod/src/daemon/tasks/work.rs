@@ -26,7 +26,7 @@ const SCHEDULER_MAX_DELAY: Duration = Duration::from_millis(200);
 /// The retry interval if the report of unavailable ports could not be committed.
 const PORTS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Maximum time between a node reporting that it is ready and the next step of a CA rotation.
+/// Maximum delay before a CA rotation takes its next step, once the nodes report that they are ready for it.
 const CA_ROTATION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time until a new leader resumes its predecessor's certificate orders.
@@ -69,8 +69,8 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     LeaderLoops::new(Arc::clone(store), control_plane.sessions.clone(), raft).spawn(supervisor);
 }
 
-/// Starts the runtime, even without a leader. Containers that were running are started again, and none is removed
-/// before the store has caught up.
+/// Starts `jaco_runtime`, which runs this node's containers, even without a leader. Containers that were running are
+/// started again, and none is removed before the store has caught up.
 fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
     let runtime = Arc::clone(&workload.runtime);
     base.supervisor.spawn_service(RUNTIME, OnExit::Restart(Backoff::default()), move |context| {
@@ -166,7 +166,8 @@ fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
 
 fn spawn_upgrades(base: &Base) {
     let socket = base.config.upgrade_socket();
-    // The connection carries no data: the helper queries the daemon for the request.
+    // Connecting makes systemd start the upgrade helper. No data is sent: the helper queries the daemon for the upgrade
+    // request.
     spawn_upgrade_loop(&base.supervisor, Arc::clone(&base.store), base.node, move || {
         if let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
             tracing::warn!(%error, socket = %socket.display(), "cannot start the upgrade helper");
