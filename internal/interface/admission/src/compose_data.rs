@@ -85,7 +85,7 @@ fn check_unresponsive_node(
 
 /// Returns the names that the Compose project may have had, most likely first.
 fn candidate_projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
-    // If the user named the project, try no other name: a typo must not import another project's data.
+    // If the user named the project to copy from, try no other name: a typo must not import another project's data.
     let is_chosen = request.is_compose_project_chosen && !request.compose_project.is_empty();
     if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];

@@ -213,7 +213,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
 fn split_file_digests(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
     let mut settings = service.clone();
     let mut files = Fields::new();
-    // These fields follow from the image digest.
+    // Omit these fields, because they change only together with the image digest.
     settings.architectures.clear();
     settings.built_from = None;
     let digest = |blob: &jaco_types::BlobId| FieldValue {

@@ -108,7 +108,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
-            // The client has already applied these two keys.
+            // Only validate these two keys, because the client has already applied them.
             "reading" => _ = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str),
             "shell_variables" => _ = on_off(&mut report, &value),
             "routes" => routes = Some(value),

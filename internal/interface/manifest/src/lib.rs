@@ -1,7 +1,8 @@
 //! Parses `jaco.yaml`, the compose file and the files that they reference, and builds the deployment spec.
 //!
 //! The client reads a project with [`check`] (or [`read_project`]) and sends two self-contained YAML documents to the
-//! daemon. The daemon builds the spec from them with [`resolve`]. Both use the same [`model`].
+//! daemon. The daemon builds the spec from them with [`resolve`]. Both use the same [`model`] module to build and
+//! validate the spec.
 //!
 //! The crate opens no sockets and does not read the process environment: variables come from files and from the
 //! request. It accesses the disk only through [`Disk`], an implementation of [`Files`]. It never panics on any input,

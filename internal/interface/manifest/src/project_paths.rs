@@ -47,7 +47,7 @@ pub struct Reseed {
     pub seed: Option<BlobId>,
     /// The volume's entry in [`ContainerSpec::seed_choices`].
     pub choice: Option<SeedChoice>,
-    /// See [`ProjectVolume::declined_seed`].
+    /// The last uploaded files that were not merged into the volume; see [`ProjectVolume::declined_seed`].
     pub declined: Option<BlobId>,
 }
 

@@ -10,7 +10,7 @@ use crate::model::{self, Options};
 use crate::source::{self, Files, Project, ProjectRequest};
 use crate::yaml::{Budget, Node, load};
 
-/// The file names that diagnostics use for the two documents.
+/// The file names that diagnostics use for `jaco.yaml` and the compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceNames {
     /// The name of `jaco.yaml`.
@@ -91,8 +91,8 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
     }
 }
 
-/// Returns the `seeds` of a `jaco.yaml` that [`resolve`] accepted. They control an apply, so they are not part of the
-/// spec.
+/// Returns the `seeds` section of a `jaco.yaml` that [`resolve`] accepted: for each path, whether changed project files
+/// are merged into its volume. The section controls an apply, so it is not part of the spec.
 pub fn seed_choices(jaco_yaml: &str) -> std::collections::BTreeMap<String, crate::project_paths::SeedChoice> {
     read_jaco("jaco.yaml", jaco_yaml, &mut Diagnostics::default()).unwrap_or_default().seeds
 }
@@ -126,7 +126,7 @@ fn build(
 
 /// Adds the diagnostics in `model_diagnostics`, except follow-on errors: a value that could not be resolved would be
 /// reported again as invalid. Both the position and the field are compared, because the file reader reports the value's
-/// position and the model reports the key's.
+/// position and `model::build` reports the key's.
 fn add_without_follow_on_errors(diagnostics: &mut Diagnostics, model_diagnostics: Diagnostics) {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let positions: HashSet<_> = errors().filter_map(position_of).collect();

@@ -271,7 +271,7 @@ impl Printable for Deleted {
     }
 }
 
-/// Returns the client's remarks, followed by the daemon's remarks that are not duplicates.
+/// Returns the client's remarks (notes and warnings), followed by the daemon's remarks that are not duplicates.
 fn merge_remarks(client_remarks: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
     let mut merged = client_remarks;
     for remark in remarks(wire)? {

@@ -87,7 +87,7 @@ impl TryFrom<v1::Deployment> for Summary {
 }
 
 impl Summary {
-    /// Returns the reason with its message, or all details as `k=v` if there is no reason.
+    /// Returns the status reason with its message, or all entries of the status details as `k=v` if there is no reason.
     pub fn details(&self) -> String {
         match (self.status_details.get("reason"), self.status_details.get("message")) {
             (Some(reason), Some(message)) => format!("{reason}: {message}"),

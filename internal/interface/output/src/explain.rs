@@ -12,7 +12,7 @@ use crate::screen::{Screen, Tone, wrapped};
 use crate::text::one_line;
 use crate::wrap::wrap_with_indent;
 
-/// The details that contain process output, each with its heading.
+/// The keys of a replica's details that contain process output, each with its heading.
 const OUTPUTS: [(&str, &str); 2] = [("health_output", "health check output:"), ("last_log", "last log lines:")];
 
 /// The number of trailing output lines to show.

@@ -18,7 +18,7 @@ pub struct Initialized {
     pub systemd_enabled: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context_file: Option<PathBuf>,
-    /// A sentence about the systemd unit.
+    /// A sentence that reports the state of the daemon's systemd unit.
     #[serde(skip)]
     pub unit: String,
 }

@@ -1,5 +1,7 @@
 //! Converts the daemon's responses into the documented output: `jaco` tables, and the JSON for `jaco -o json` and the
 //! HTTP API. Does no I/O.
+//!
+//! In this crate, a *view* is a type that holds the result of one command, ready to be printed or serialized.
 
 #![expect(missing_docs, reason = "the fields of a view are its JSON keys, which `docs/reference/jaco.md` explains")]
 

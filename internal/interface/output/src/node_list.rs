@@ -73,7 +73,7 @@ pub struct JoinToken {
     pub ca_fingerprint: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_cert: Option<String>,
-    /// False for root on a host without `sudo`.
+    /// Whether the printed join command starts with `sudo`. False for root on a host without `sudo`.
     #[serde(skip)]
     pub needs_sudo: bool,
 }
@@ -119,10 +119,10 @@ pub struct Joined {
     pub hostname: String,
     pub status: NodeState,
     pub systemd_enabled: bool,
-    /// Why the node cannot reach the other nodes over the mesh.
+    /// Why the node cannot reach the other nodes over the WireGuard mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh_problem: Option<String>,
-    /// A sentence about the systemd unit.
+    /// A sentence that reports the state of the daemon's systemd unit.
     #[serde(skip)]
     pub unit: String,
 }

@@ -9,7 +9,7 @@ use super::explain::{hanging_indent, status_paragraph};
 use crate::screen::Screen;
 use crate::text::{age, one_line, timestamp_seconds};
 
-/// The number of symptoms per root cause that are listed on a terminal.
+/// The number of symptoms (problems that result from another problem) per root cause that are listed on a terminal.
 const MAX_SYMPTOMS: usize = 3;
 
 /// A condition that needs an operator.
@@ -25,7 +25,8 @@ pub struct Problem {
     pub advice: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// The `<kind>:<subject>` of the root cause.
+    /// The ID of the root cause: `<kind>:<subject>`, where the subject is the affected object, such as a node or a
+    /// service.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     #[serde(skip)]

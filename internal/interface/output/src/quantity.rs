@@ -9,10 +9,11 @@ pub struct Quantity {
     /// A short label for a narrow column.
     pub label: &'static str,
     pub title: &'static str,
-    /// Whether a terminal also charts this metric in the overview of all subjects.
+    /// Whether a terminal also charts this metric in the overview, which lists many nodes or services.
     pub is_primary: bool,
     pub format_value: fn(f32) -> String,
-    /// The minimum value for the top of a chart's axis, so that noise from an idle subject does not look like a spike.
+    /// The minimum value for the top of a chart's axis, so that noise from an idle node or service does not look like a
+    /// spike.
     pub min_axis_top: f32,
 }
 

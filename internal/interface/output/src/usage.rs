@@ -132,7 +132,7 @@ impl Usage {
 
 fn cells(used: &ResourceUsage) -> [String; 4] {
     let memory = match used.memory_limit_bytes {
-        // This node's kernel does not account for container memory.
+        // A value of 0 means that the node's kernel does not account for container memory.
         0 => "-".to_owned(),
         limit => format!("{} of {}", size_text(used.memory_bytes), size_text(limit)),
     };

@@ -20,7 +20,8 @@ fn divergence(volume: &Volume) -> Option<Divergence> {
     volume.divergence.map(|period| Divergence { from_ms: period.from_ms, until_ms: period.until_ms })
 }
 
-/// Describes the writes that exist only in a diverged copy, and how to access them.
+/// Describes the writes that exist only in a diverged copy (a replaced copy of a volume that has writes that no other
+/// copy has), and how to access them.
 pub fn diverged_note(volume: &Volume) -> Option<String> {
     let (name, host) = (name(volume), one_line(&volume.host));
     Some(format!("{name} on {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))

@@ -79,7 +79,8 @@ impl Files for GuardedFiles<'_> {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         let ProjectRequest { jaco_path, compose, env_files, .. } = self.request;
         let Ok(real_path) = Path::new(path).canonicalize() else { return self.files.read(path) };
-        // The branch may have replaced an explicitly passed file with a symlink.
+        // Trust a file that was passed on the command line only if it is not a symlink, because the branch may have
+        // replaced it with one.
         let is_explicit = jaco_path.iter().chain(compose).chain(env_files).any(|explicit_path| explicit_path == path)
             && !Path::new(path).is_symlink();
         let Branch { untracked, allows_outside, .. } = self.branch;

@@ -1,5 +1,5 @@
-//! Reads a project's files on the operator's machine, decides how each mounted path is represented in the cluster, and
-//! packs the files for upload. Also lists build contexts.
+//! Reads a project's files on the operator's machine, decides whether each mounted path becomes read-only files, a
+//! volume or a secret in the cluster, and packs the files for upload. Also lists build contexts.
 //!
 //! The crate is independent of the CLI and the API. All of its I/O is blocking.
 //!

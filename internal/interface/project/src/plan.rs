@@ -9,13 +9,13 @@ use crate::tree::Blob;
 /// The operator's choices. A directory is specified as in the compose file, or relative to the current directory.
 #[derive(Debug, Clone, Default)]
 pub struct Choices {
-    /// Directories with live data to copy once.
+    /// `--copy-data`: directories with live data (such as a database's files) to upload once.
     pub copy_data: Vec<String>,
-    /// Directories whose data is not uploaded, so that their volume starts empty.
+    /// `--empty-data`: directories whose data is not uploaded, so that their volume starts empty.
     pub empty_data: Vec<String>,
-    /// Writable directories whose changes are merged file by file.
+    /// `--merge-files`: writable directories whose changes are merged into their volume file by file.
     pub merge_files: Vec<String>,
-    /// Writable directories whose volume is left unchanged.
+    /// `--keep-files`: writable directories whose volume is left unchanged.
     pub keep_files: Vec<String>,
     /// Whether files outside the project may be uploaded.
     pub allow_outside: bool,

@@ -128,7 +128,7 @@ impl Scanner<'_> {
     }
 
     fn read_secret(&mut self, key: &str, source: &SecretSource, variables: &Variables) -> Result<(), ProjectError> {
-        // The other keys are configs, whose files may be uploaded in plaintext.
+        // Keys without this prefix belong to configs, whose files may be uploaded in plaintext.
         let is_secret = key.starts_with("secrets.");
         let mut value = Vec::new();
         match source {

@@ -40,7 +40,8 @@ pub(crate) enum Verb {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Action {
     pub(crate) verb: Verb,
-    /// The target as the command accepts it: a deployment, `<deployment>/<service>`, a node, or an alert subject.
+    /// The target as the command accepts it: a deployment, `<deployment>/<service>`, a node, or what to silence (as in
+    /// `jaco alert silence`).
     pub(crate) target: String,
 }
 

@@ -19,7 +19,8 @@ pub fn page(status: StatusCode, requested: Option<&Uri>) -> Response<Body> {
     // A URL that starts with two slashes would point to another host.
     let requested = requested.and_then(Uri::path_and_query).map(|url| url.as_str().trim_start_matches(['/', '\\']));
     let continue_link = html! {
-        // A browser omits the session cookie when it follows a link from another site.
+        // Offer a link to the requested page. A browser omits the session cookie when it follows a link from another
+        // site, so the user may already be logged in.
         @if let Some(requested) = requested { p.faint { "Already logged in? " a href={ "/" (requested) } { "Continue" } } }
     };
     responses::page(status, document(&html! {}, &continue_link))

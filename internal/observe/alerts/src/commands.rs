@@ -13,7 +13,7 @@ use crate::target::Target;
 
 const MAX_TARGETS: usize = 16;
 const MAX_SILENCES: usize = 100;
-/// A forgotten silence must eventually expire.
+/// The maximum duration of a silence, so that a forgotten one eventually expires.
 const MAX_SILENCE: Duration = Duration::from_hours(30 * 24);
 
 /// A change to the targets or silences. It does not implement `Debug`, because URLs are secrets.
@@ -24,7 +24,7 @@ pub enum Command {
     Remove(String),
     /// Creates or ends a silence. Errors: `validation_failed`, `request_too_large`.
     Silence {
-        /// Same as [`AlertSilence::subject`].
+        /// What to silence, such as a node or a deployment; see [`AlertSilence::subject`].
         subject: String,
         /// The duration; zero ends the silence.
         duration: Duration,

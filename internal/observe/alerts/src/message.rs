@@ -11,7 +11,7 @@ const RUNTIME_ERROR_PREFIXES: [&str; 3] = ["failed to create task", "failed to c
 /// The space reserved for the line that counts the omitted alerts.
 const LAST_LINE_RESERVE: usize = 100;
 
-/// What a notice reports about its alert, in the order used in a message.
+/// What a notice reports about its alert. A message lists its notices in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Firing,
@@ -33,7 +33,7 @@ pub(crate) struct Notice {
 #[derive(Debug, Clone)]
 pub struct Message {
     pub(crate) cluster: String,
-    /// See [`is_restored`].
+    /// Whether the cluster was restored from a backup; see [`is_restored`].
     pub(crate) is_restored: bool,
     /// The sending node.
     pub(crate) sender: String,
@@ -53,7 +53,8 @@ pub(crate) fn is_restored(view: &View) -> bool {
     view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
 }
 
-/// Replaces a container runtime error with a short phrase. Its cause comes last and would not fit into a title.
+/// Replaces an error from containerd or runc with a short phrase. The error's cause comes last and would not fit into a
+/// title.
 fn without_runtime_error(what: &str) -> String {
     let start = RUNTIME_ERROR_PREFIXES.into_iter().filter_map(|prefix| what.find(prefix)).min();
     match start.and_then(|start| what.get(..start)) {

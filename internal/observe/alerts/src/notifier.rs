@@ -19,7 +19,7 @@ pub enum DeliveryError {
     Retryable(String, Option<Duration>),
     /// The target rejected the message. A retry cannot succeed until an operator fixes the cause.
     Rejected(String),
-    /// The target's service forbids retries.
+    /// The target's service forbids retries, as Discord does for a deleted webhook.
     Gone(String),
 }
 
@@ -46,7 +46,7 @@ impl Notifier for NetworkNotifier {
         let client = Client::new(self.0.clone());
         Box::pin(async move {
             let url = target.url().map_err(DeliveryError::Rejected)?;
-            // A TLS error contains the hostname, which is secret for some services.
+            // Remove the hostname from errors. A TLS error contains it, and it is secret for some services.
             let hide_host = |text: String| text.replace(server_name(&url), "the target host");
             let no_response = |reason: String| DeliveryError::Retryable(hide_host(reason), None);
             if target.service == Service::Mail {

@@ -26,7 +26,7 @@ const REJECTED_RETRY_DELAY: Duration = Duration::from_mins(15);
 pub(crate) struct Delivery {
     /// Same as [`jaco_types::AlertTarget::id`].
     pub(crate) target: String,
-    /// Empty for a heartbeat.
+    /// The alerts that the message reports. Empty for a request to a heartbeat target (a dead man's switch).
     pub(crate) notices: Vec<Notice>,
 }
 
@@ -41,7 +41,7 @@ struct SendState {
 pub(crate) struct Outbox {
     /// The last failure, by target.
     pub(crate) failures: BTreeMap<String, DeliveryFailure>,
-    /// The number of the last processed test, by target.
+    /// The sequence number of the last `jaco alert test` whose result was applied to `failures`, by target.
     pub(crate) tests: BTreeMap<String, u64>,
     /// Whether `failures` or `tests` differ from the stored state.
     pub(crate) is_dirty: bool,
@@ -116,7 +116,7 @@ impl Outbox {
         let backoff = INITIAL_BACKOFF.saturating_mul(1 << state.failures.min(16)).min(MAX_BACKOFF);
         let is_heartbeat = outgoing.notices.is_empty();
         let delay = match outcome {
-            // A longer delay would make the heartbeat service report the cluster as down.
+            // Cap the backoff, because a longer delay would make the heartbeat service report the cluster as down.
             Err(DeliveryError::Retryable(_, requested)) if is_heartbeat => {
                 backoff.min(HEARTBEAT_INTERVAL).max(requested.unwrap_or_default())
             }

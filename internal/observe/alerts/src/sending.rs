@@ -191,7 +191,8 @@ impl Alerts {
             }
             let notices =
                 if is_heartbeat(target) { Vec::new() } else { pipeline.tracker.due(&id, &silences, now.wall_ms) };
-            // Heartbeats from a restore test would hide an outage of the real cluster.
+            // A cluster that was restored from a backup sends no heartbeats. If it is only a test, they would hide an
+            // outage of the real cluster.
             if (is_heartbeat(target) && !is_restored(view)) || !notices.is_empty() {
                 let delivery = self.deliver(view, target, notices.clone());
                 pipeline.outbox.send(Delivery { target: id, notices }, delivery);

@@ -1,4 +1,5 @@
-//! Decides which alerts a silence covers, and which subjects are valid. Does no I/O.
+//! Decides which alerts a silence covers, and validates its *subject*: what it silences, such as a node, a deployment
+//! or a problem kind. Does no I/O.
 
 use jaco_problems::Kind;
 use jaco_state::View;

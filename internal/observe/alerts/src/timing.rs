@@ -7,8 +7,8 @@ use jaco_problems::Kind;
 
 /// A firing alert is sent again after this interval.
 pub(crate) const REPEAT_INTERVAL_MS: u64 = 4 * 3_600_000;
-/// The pending period of a symptom that outlasts its root cause. The effects of a failed node take a few minutes to
-/// clear.
+/// The pending period of a symptom (a problem that another problem caused) that outlasts its root cause. The effects of
+/// a failed node take a few minutes to clear.
 pub(crate) const SYMPTOM_PENDING_PERIOD: Duration = Duration::from_mins(5);
 /// An alert that fires again within this window after resolving is flapping. Its resolve delay is then half the window.
 pub(crate) const FLAP_WINDOW: Duration = Duration::from_mins(30);
@@ -27,7 +27,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::RouteErrors => 30,
         // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
-        // These have their own retries.
+        // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
         Kind::SandboxTemplate => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
     })
@@ -38,7 +38,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
 pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
     Duration::from_secs(match kind {
         Some(Kind::NoQuorum | Kind::NodeDown) => 15,
-        // After a restart, a daemon needs three minutes to detect these again.
+        // After a restart, a daemon needs three minutes to detect route errors again.
         Some(Kind::RouteErrors) => 240,
         // A disk-full forecast that is close to the alert threshold tends to flap.
         Some(Kind::DiskFull) => 600,

@@ -12,14 +12,16 @@ use crate::timing::{FLAP_WINDOW, REPEAT_INTERVAL_MS, SYMPTOM_PENDING_PERIOD, pen
 
 /// The maximum number of alerts. Together with the limits below, it ensures that all alerts fit into one record.
 pub(crate) const MAX_ALERTS: usize = 80;
-/// Warnings stop firing at this many firing alerts, which reserves the remaining capacity for more urgent ones.
+/// A new warning fires only while fewer alerts than this are firing, which reserves the remaining capacity for more
+/// urgent alerts.
 const MAX_ALERTS_FOR_WARNING: usize = 50;
 const MAX_ALERTS_FOR_CRITICAL: usize = 70;
 const MAX_SYMPTOMS: usize = 8;
 const MAX_SYMPTOM_CHARACTERS: usize = 120;
-/// How long a resolved alert is kept for a failing target.
+/// How long a resolved alert is kept if a target cannot be notified of the resolution.
 const RESOLVED_TTL_MS: u64 = 24 * 3_600_000;
-/// A pending period that is paused for longer than this restarts, so that unrelated short problems do not add up.
+/// The pending period (how long a problem must last before its alert fires) restarts after a pause longer than this, so
+/// that unrelated short problems do not add up.
 const MAX_PAUSE: Duration = Duration::from_secs(5 * 60);
 
 /// A sentinel notification time: the target was notified only of a warning that has since become critical.
@@ -61,7 +63,8 @@ pub(crate) struct Tracker {
     /// When each recently resolved alert resolved. `refired` lists the ones that have fired again since.
     resolved_at: BTreeMap<String, Duration>,
     refired: BTreeSet<String>,
-    /// The firing alerts that are not repeated, because their problem is currently absent or expected.
+    /// The firing alerts that are not repeated, because their problem is currently absent, or is a normal part of a
+    /// change (`is_expected`).
     repeat_suppressed: BTreeSet<String>,
 }
 
@@ -75,7 +78,7 @@ fn key(problem: &Problem) -> String {
 /// The current problems, indexed for lookup.
 struct Snapshot<'a> {
     by_key: BTreeMap<String, &'a Problem>,
-    /// The unexpected symptoms, by the ID of their root cause.
+    /// The symptoms that are not marked `is_expected`, by the ID of their root cause.
     symptoms: BTreeMap<&'a str, Vec<&'a Problem>>,
 }
 

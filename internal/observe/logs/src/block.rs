@@ -12,6 +12,9 @@
 //!
 //! A compressed block has one zstd frame for the columns and one for the texts, so a search for a string that the block
 //! does not contain decompresses only the second.
+//!
+//! A *gap* is a marker that is stored in place of missing lines. A line's *output stream* is its origin, such as stdout
+//! or stderr, whereas a *log stream* is all lines of one service on one node.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -122,7 +125,7 @@ pub(crate) struct Position {
     pub(crate) revision: u64,
 }
 
-/// Changes to the state of a log stream. Only journal blocks contain them.
+/// Changes to the state of a log stream. Only blocks in the journal (the file with the newest lines) contain them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct State {
     /// The read positions, by Docker container ID.
@@ -134,8 +137,8 @@ pub(crate) struct State {
     /// The lines that were deleted to free disk space.
     #[prost(message, optional, tag = "3")]
     pub(crate) evicted: Option<Span>,
-    /// Set if the journal's first block, which contains the read positions, was lost: the timestamp of the latest line
-    /// in the segments at that time. Otherwise 0.
+    /// Normally 0. If the journal's first block, which contains the read positions, was lost, this is the timestamp of
+    /// the latest line that the segments had at that time.
     #[prost(uint64, tag = "4")]
     pub(crate) positions_lost_at_ns: u64,
 }
@@ -316,7 +319,8 @@ impl Header {
         zstd::bulk::decompress(stored, usize::try_from(size).ok()?).ok().map(Cow::Owned)
     }
 
-    /// Returns the `filter` lines, or `None` if the block is corrupt. `texts` comes from [`Header::texts`].
+    /// Returns the lines that `filter` accepts, or `None` if the block is corrupt. `texts` comes from
+    /// [`Header::texts`].
     pub(crate) fn select(
         &self,
         body: &[u8],

@@ -34,7 +34,7 @@ const MAX_CONCURRENT_CONTAINERS: usize = 16;
 const MAX_UNSTORED_LINES: u32 = 1000;
 const MAX_UNSTORED_BYTES: usize = 1 << 20;
 
-/// The followed containers, by Docker container ID. `None` until the runtime has listed the containers.
+/// The followed containers, by Docker container ID. `None` until [`Logs::follow`] is first called.
 #[derive(Default)]
 pub(crate) struct Collector(watch::Sender<Option<BTreeMap<String, Arc<ReaderHandle>>>>);
 
@@ -47,7 +47,7 @@ struct ReaderHandle {
 #[derive(Clone)]
 struct ReadRequest {
     container: LoggedContainer,
-    /// How many times a new read was requested.
+    /// The number of requests to read the log again.
     generation: u64,
     is_being_removed: bool,
     is_gone: bool,

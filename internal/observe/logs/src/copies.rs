@@ -1,7 +1,8 @@
 //! Replicates this node's log lines to a second node, and stores the lines that other nodes send.
 //!
-//! Each line goes to one receiver: the next node, by ID, that accepts it. The copies of a log stream may therefore be
-//! spread over several nodes, and overlap where the receiver changed. A search merges them.
+//! Each line goes to one receiver: the next node, by ID, that accepts it. The copies of a log stream (one service's
+//! lines from one node) may therefore be spread over several nodes, and overlap where the receiver changed. A search
+//! merges them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

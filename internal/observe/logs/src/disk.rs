@@ -1,4 +1,5 @@
-//! Keeps all of a node's log streams, including its copies, within the quota and the retention period. Blocking.
+//! Keeps all log files on a node, including its copies of other nodes' logs, within the quota and the retention period.
+//! Blocking.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use crate::log_stream::LogStreamFiles;
 
 /// The minimum quota if other data has filled the disk, so that the newest lines are available to show the cause.
 const MIN_QUOTA_BYTES: u64 = 8 << 20;
-/// No lines are stored with less free space than this. It is twice what the state store requires for a write.
+/// No lines are stored with less free space than this. It is twice what the Raft store requires for a write.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
@@ -41,7 +42,8 @@ pub struct DiskSpace {
     pub reserve: u64,
 }
 
-/// Identifies a log stream. Its string form is the name of its directory and its key in a cursor.
+/// Identifies a log stream: the lines that one service printed on one node. Its string form is the name of its
+/// directory and its key in a cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogStreamId {
     pub(crate) deployment: DeploymentName,
@@ -197,7 +199,7 @@ impl Disk {
     pub(crate) fn expire(&mut self, now_ms: u64) -> io::Result<()> {
         let now_ns = now_ms.saturating_mul(1_000_000);
         let cutoff_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
-        // A full disk must not prevent lines from being deleted.
+        // Defer this error, because a full disk must not prevent the deletions below.
         let close_result = self
             .log_streams
             .values_mut()
@@ -208,7 +210,8 @@ impl Disk {
         for (stream_id, log_stream) in &mut self.log_streams {
             log_stream.delete_before(before_ns)?;
             if log_stream.delete_if_unused()? {
-                // Copies and cursors still refer to its sequence numbers.
+                // Never reuse the deleted log stream's sequence numbers, because copies and cursors still refer to
+                // them.
                 self.min_number = self.min_number.max(log_stream.next());
                 unused.push(stream_id.clone());
             }

@@ -2,8 +2,8 @@
 //!
 //! The stored logs are the buffer: the export keeps a cursor into them, which advances when the server responds. An
 //! unavailable server therefore costs no memory and loses no lines, unless the quota deletes them first, in which case
-//! the server receives the gap. A batch is delivered twice if its response is lost, or if it is in flight when the
-//! daemon stops.
+//! the server receives a gap (a marker for the missing lines). A batch is delivered twice if its response is lost, or
+//! if it is in flight when the daemon stops.
 
 mod otlp;
 mod outcome;

@@ -1,15 +1,15 @@
 //! Combines replica containers and sandbox containers into the single list that [`crate::Logs::follow`] takes.
 //! Does no I/O.
 //!
-//! The positions of containers that are missing from the list are deleted, so no list is produced until the replicas
-//! are known.
+//! The stored read positions of containers that are missing from the list are deleted, so no list is produced until the
+//! replicas are known.
 
 use jaco_types::LoggedContainer;
 
 /// The containers whose logs are stored.
 #[derive(Debug, Default)]
 pub struct FollowedContainers {
-    /// `None` until the runtime has listed them.
+    /// `None` until [`Self::set_replicas`] is first called.
     replicas: Option<Vec<LoggedContainer>>,
     sandboxes: Vec<LoggedContainer>,
 }

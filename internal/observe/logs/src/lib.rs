@@ -75,7 +75,7 @@ pub struct ReadOptions {
     pub tail: Option<u32>,
 }
 
-/// The container engine of this node.
+/// The Docker daemon of this node.
 pub trait Engine: Send + Sync + 'static {
     /// Reads the log of one of this cluster's containers, in the order in which it was written.
     fn read(&self, container: &str, read_options: ReadOptions) -> ResponseStream<LogLine>;
@@ -108,7 +108,7 @@ pub struct Parts {
     pub store: Arc<dyn Store>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The container engine.
+    /// This node's Docker daemon.
     pub engine: Arc<dyn Engine>,
     /// The other nodes.
     pub peers: Arc<dyn Peers>,
@@ -161,7 +161,7 @@ impl Logs {
         loop {
             for _ in 0..SPACE_CHECKS_PER_HOUR {
                 tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
-                // The node status already reports a full disk.
+                // Ignore a full disk, because the node status already reports it.
                 ignore_disk_full(self.disk().with(disk::Disk::ensure_space).await)?;
             }
             let logs = self.clone();

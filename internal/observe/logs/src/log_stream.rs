@@ -7,7 +7,7 @@
 //! | `FIRST-NEXT-EARLIEST-LATEST` | A closed segment, named after its [`Span`] in hex. Lines are deleted one segment at a time. |
 //!
 //! Only a purge is synced to disk. Docker does not sync its logs either, and each sync would delay the syncs of the
-//! state store.
+//! Raft store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -102,11 +102,12 @@ impl LogStreamFiles {
             let latest_ns = log_stream.journal.span().map_or(earliest_ns, |span| span.earliest_ns);
             let lost = Span { first: sealed_next, next: log_stream.state.sealed_next, earliest_ns, latest_ns };
             let gap = Entry::gap(lost, "they had not been written to disk when the node stopped");
-            // If the disk is full, the next start writes the gap.
+            // Ignore a write error. If the disk is full, the next daemon start writes the gap.
             drop(log_stream.write_compressed(&[gap]));
         }
         log_stream.state.sealed_next = log_stream.state.sealed_next.max(sealed_next);
-        // A crash may have occurred between writing a block and replacing its journal.
+        // Drop the journal blocks that are already in a segment. They remain if the daemon crashed between writing the
+        // compressed block and replacing the journal.
         log_stream.journal.blocks.retain(|(span, _)| span.first >= log_stream.state.sealed_next);
         log_stream.next = log_stream.journal.span().map_or(log_stream.state.sealed_next, |span| span.next);
         Ok(log_stream)

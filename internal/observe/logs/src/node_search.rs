@@ -26,9 +26,9 @@ impl Logs {
     /// Searches this node's logs. The first message has no lines and arrives within a few seconds. Later messages
     /// arrive at least as often while the search is running.
     ///
-    /// Without `follow`, returns this node's lines, and its copies from nodes that are not in `answering`, in
-    /// chronological order. The first message contains the cursor after them. With `follow`, returns this node's lines
-    /// after the request's cursor as they arrive.
+    /// Without `follow`, returns this node's own lines, and its copies of the lines of nodes that are not in
+    /// `answering`, in chronological order. The first message contains the cursor after them. With `follow`, returns
+    /// this node's lines after the request's cursor as they arrive.
     ///
     /// Errors: `internal` if this node cannot access its log files; with `follow`, `disk_full` if it cannot store
     /// lines.
@@ -117,8 +117,8 @@ impl Logs {
         let local_node = self.parts().node;
         let search = request.search.get_or_insert_default();
         let mut cursor = search.after.take().unwrap_or_default().next;
-        // The cursor covers all log streams that this node had, so all lines of any other log stream are new. Drop the
-        // time filter, which depends on this node's clock.
+        // If this node contributed to the cursor, the cursor covers all log streams that it had then, so all lines of
+        // any other log stream are new. Drop the time filter, which depends on this node's clock.
         if cursor.contains_key(&local_node.to_string()) {
             search.from_ms = None;
         }

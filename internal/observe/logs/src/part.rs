@@ -1,4 +1,7 @@
 //! Reads one file of a log stream without holding the disk lock. Blocking.
+//!
+//! A [`Part`] is a snapshot of one such file. It consists of [`Piece`]s: blocks of lines, and gaps (markers for missing
+//! lines).
 
 use std::collections::BTreeSet;
 use std::fs::File;

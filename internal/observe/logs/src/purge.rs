@@ -66,7 +66,8 @@ impl Logs {
                 }
             }
         }
-        // Copies of lines that were read before the purge must be delivered before the next pass begins.
+        // Wait for any transfer to another node to finish. Copies of lines that were read before the purge must arrive
+        // before the second purge begins.
         drop(self.0.copying.lock().await);
         Ok(purged)
     }
@@ -86,7 +87,7 @@ impl Logs {
 /// Returns a segment's blocks with the texts redacted, and the number of matching lines, or `None` if nothing needs to
 /// change.
 ///
-/// A corrupt block may also contain one of the texts, so only its gap is kept.
+/// A corrupt block may also contain one of the texts, so it is replaced with a gap (a marker for missing lines).
 fn redact(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {
     let pieces = part.pieces()?;
     let has_text = |line: &str| texts.iter().any(|text| line.contains(text));

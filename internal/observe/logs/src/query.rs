@@ -38,7 +38,7 @@ pub(crate) struct Query {
     pub(crate) tail: Option<u32>,
     /// The current replicas, with their services.
     replicas: BTreeMap<String, String>,
-    /// The services whose former replicas count toward the tail. `None` means all services.
+    /// The services whose former replicas count toward the `--tail` limit. `None` means all services.
     services_with_former_replicas: Option<BTreeSet<String>>,
 }
 

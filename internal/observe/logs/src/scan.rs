@@ -29,7 +29,7 @@ pub(crate) struct Unread {
     log_stream: Arc<LogStreamId>,
     span: Span,
     content: Content,
-    /// The tail groups whose lines are selected. `None` selects all lines.
+    /// The tail groups (see [`Query::tail_group`]) whose lines are selected. `None` selects all lines.
     groups: Option<BTreeSet<String>>,
 }
 
@@ -50,7 +50,7 @@ impl Unread {
     }
 }
 
-/// Returns the pieces of a part that may contain matching lines.
+/// Returns the blocks and gaps in a log file that may contain matching lines.
 fn pieces(log_stream: &Arc<LogStreamId>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
     let unread = |piece: Piece| match piece {
         Piece::Gap(gap) => Some(Unread::line(log_stream, gap)),
@@ -86,7 +86,7 @@ type SortedLines = (Arc<LogStreamId>, VecDeque<Entry>);
 
 pub(crate) struct Scan {
     query: Arc<Query>,
-    /// Set while the scan is searching for the blocks of a tail.
+    /// Set while the scan is searching for the blocks that contain the last lines, for `--tail`.
     tail: Option<Tail>,
     /// For each tail group, how many more lines to skip before its tail starts.
     lines_to_skip: BTreeMap<String, u64>,

@@ -1,7 +1,8 @@
 //! Serves a client's search with the log lines of all nodes.
 //!
-//! Each responding node returns its own lines, and its copies from nodes that do not respond. A node without stored
-//! logs, because it runs an older release or its disk is full, returns the Docker logs of its current containers.
+//! Each responding node returns its own lines, and its copies of the lines of nodes that do not respond. A node that
+//! runs an older release, or whose disk is full, does not store logs. It returns the Docker logs of its current
+//! containers instead.
 
 mod client;
 mod engine_feed;
@@ -85,7 +86,7 @@ impl Search {
                 client.send(Vec::new(), Some(opened.cursor.clone())).await;
                 let search = context.request.search.get_or_insert_default();
                 search.after = Some(v1::LogCursor { next: opened.cursor });
-                // Lines without a cursor resume from this time.
+                // Lines that are read directly from Docker have no cursor, so follow mode resumes them from this time.
                 search.from_ms = search.from_ms.max(Some(started_ms.max(last_ms.saturating_add(1))));
                 missing = opened.warned_nodes;
             }
@@ -105,7 +106,8 @@ fn node_request(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeL
     let mut search = request.search.unwrap_or_default();
     let since_ms = request.since_ms.unwrap_or(DEFAULT_SINCE.as_millis() as u64);
     search.from_ms = search.from_ms.max(Some(now_ms.saturating_sub(since_ms)));
-    // After a deployment is deleted and applied again, its job runs reuse the IDs of earlier runs.
+    // Search a job run's logs only from its start time. After a deployment is deleted and applied again, its job runs
+    // reuse the IDs of earlier runs.
     search.from_ms = search.from_ms.max(run_of(view, &request.replica_id).and_then(earliest_line_ms));
     let current = || view.list::<ReplicaObserved>().filter(|replica| replica.deployment.as_str() == request.deployment);
     // The lines of a container that is being replaced keep its original replica ID.

@@ -18,7 +18,8 @@ pub(crate) fn find(view: &View, now_ms: u64, is_scoped: bool, candidates: &[Prob
     let store_problem = status.tasks.iter().find(|task| task.task == "store").and_then(task_problem);
     let problem_with_cause = |task: &Task| {
         let problem = task_problem(task)?;
-        // Every backup includes the cluster state, so an unavailable repository makes all of them fail.
+        // Treat a failed backup of the cluster state as the root cause of other backup problems. Every backup includes
+        // the cluster state, so an unavailable repository makes all of them fail.
         let other = store_problem.iter().filter(|store| store.id() != problem.id());
         let down_nodes = candidates.iter().filter(|candidates| {
             candidates.kind == Kind::NodeDown && has_volume_on(&status, task, &candidates.subject)
@@ -49,7 +50,7 @@ fn task_problem(task: &Task) -> Option<Problem> {
     } else {
         return None;
     };
-    // A deployment may have the same name as a task.
+    // Add a prefix or suffix, because a deployment may have the same name as a backup task.
     let subject =
         if task.deployment.is_empty() { format!("repository/{subject}") } else { format!("{subject}/volumes") };
     Some(Problem {

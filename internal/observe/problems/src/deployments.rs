@@ -114,8 +114,8 @@ fn failed_job(view: &View, job: &Job, deployment: &Deployment, node_problems: &[
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
     let last = failures.clone().next()?;
     let first = failures.last()?;
-    // A failed migration of an aborted update is already reported as a failed rollout, and does not run again until the
-    // next update.
+    // Skip a failed `pre_deploy` job of an aborted update. It is already reported as a failed rollout, and does not run
+    // again until the next update.
     if last.trigger == RunTrigger::PreDeploy && last.revision != deployment.active_revision {
         return None;
     }

@@ -58,7 +58,8 @@ impl RecentResponses {
                         Minute { requests: sum.requests + responses.requests, errors: sum.errors + responses.errors };
                 }
             }
-            // The first failing samples may not have pushed their minute over the threshold yet.
+            // Keep `failing_since_ms` during its first minute, because the first failing samples may not have pushed
+            // that minute over the threshold yet.
             let still_counts = |since_ms: &u64| age(*since_ms) == Some(0) || minutes.iter().any(is_failing);
             route.failing_since_ms = route.failing_since_ms.filter(still_counts);
             if route.samples.is_empty() {

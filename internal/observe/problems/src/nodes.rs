@@ -14,7 +14,7 @@ use crate::DetectionInputs;
 use crate::node_health::is_nearly_full;
 use crate::problem::{Kind, Problem};
 
-/// The status details that are reported as a separate problem.
+/// The keys in a node's status that are reported as a disk problem, separately from the other keys.
 const DISK_DETAILS: [&str; 2] = [DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL];
 const HOUR_MS: u64 = 3_600_000;
 
@@ -52,7 +52,8 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
             format!("if it is permanently lost, run {removal}, which abandons the data on it")
         };
         let advice = format!("start the server, or check `journalctl -u jaco` on it; {if_lost}");
-        // A daemon exits when its data directory becomes read-only.
+        // Mention earlier disk trouble as a likely cause, because a daemon exits when its data directory becomes
+        // read-only.
         let cause = status.details.get(DISK_PRESSURE_DETAIL).map(|pressure| format!("; before that, {pressure}"));
         let what = format!("{host} is down{}", cause.unwrap_or_default());
         Problem {
@@ -123,7 +124,7 @@ fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<Strin
     (!listed.is_empty()).then(|| format!("its kernel lacks a cgroup controller, so {listed} limits are not enforced"))
 }
 
-/// Describes a status detail. Ports are stored as `tcp/8080`, and shown in Docker's notation.
+/// Describes one entry of a node's status. Ports are stored as `tcp/8080`, and shown in Docker's notation.
 fn detail_text(key: &str, text: &str) -> String {
     let ports = parse_unavailable_ports(text);
     if key != PORTS_DETAIL || ports.is_empty() {

@@ -31,11 +31,12 @@ kinds! {
     NodeDown = "node_down",
     /// A node is running, but Docker, its network or its clock is not working properly.
     NodeImpaired = "node_impaired",
-    /// A node repeatedly goes down or is evicted.
+    /// A node repeatedly goes down or is evicted (its stateless replicas are rescheduled although it still sends
+    /// heartbeats).
     NodeFlapping = "node_flapping",
     /// A node's disk is nearly full, or soon will be.
     DiskFull = "disk_full",
-    /// Replicas are waiting for a decision about their data.
+    /// Replicas are waiting because their data is missing, or was restored from a snapshot and is not accepted yet.
     DataWaits = "data_waits",
     /// An unused copy of a volume contains writes that no other copy has.
     DataDiverged = "data_diverged",
@@ -73,9 +74,10 @@ impl Kind {
 /// A condition that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The kind. A subject has at most one problem of each kind.
+    /// The kind. An affected object (`subject`) has at most one problem of each kind.
     pub kind: Kind,
-    /// A hostname, a deployment, `<deployment>/<service>`, a domain with its path, or a backup task.
+    /// The affected object: a hostname, a deployment, `<deployment>/<service>`, a domain with its path, or a backup
+    /// task.
     pub subject: String,
     /// The affected deployment.
     pub deployment: Option<DeploymentName>,
@@ -154,7 +156,7 @@ impl From<Problem> for v1::Problem {
     }
 }
 
-/// Returns the root cause of the first of these problems that is unexpected.
+/// Returns the root cause of the first of these problems that is not marked `is_expected`.
 pub(crate) fn first_root_cause<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<String> {
     problems.into_iter().find(|problem| !problem.is_expected).map(Problem::root)
 }

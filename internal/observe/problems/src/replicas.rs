@@ -22,8 +22,8 @@ struct Replica<'a> {
     /// What the replica's current node has reported, possibly about the previous container.
     observed: Option<&'a ReplicaObserved>,
     is_node_unresponsive: bool,
-    /// Whether the node cannot run containers, or is evicted. A node that has only lost the mesh may still serve its
-    /// own clients.
+    /// Whether the node cannot run containers, or is evicted. Losing only the WireGuard mesh does not count, because
+    /// the node may still serve its own clients.
     is_node_failing: bool,
 }
 
@@ -63,13 +63,14 @@ impl Replica<'_> {
         let observed = self
             .observed
             .filter(|observed| !self.is_node_unresponsive && observed.generation == self.desired.generation)?;
-        // A failed health check shows as `Degraded`, and one failure may pass through several states.
+        // Count consecutive failure states as one failure, because one failure may pass through several states. A
+        // failed health check shows as `Degraded`.
         let is_failure = |change: &StateChange| matches!(change.state, ReplicaState::Failed | ReplicaState::Degraded);
         let periods = observed.history.chunk_by(|previous, next| is_failure(previous) == is_failure(next));
         let failures =
             periods.filter_map(<[StateChange]>::first).filter(|change| is_failure(change)).map(|change| change.at_ms);
-        // The history also contains failures of earlier containers, and periods in which the replica was merely not
-        // ready.
+        // Count no more failures than the container has restarts. The history also contains failures of earlier
+        // containers, and periods in which the replica was merely not ready.
         let recent = failures.clone().filter(|at_ms| now_ms.abs_diff(*at_ms) < CRASH_LOOP_WINDOW_MS).count();
         let fails_often = recent.min(observed.restart_count as usize) >= CRASH_LOOP_FAILURES
             && observed.state != ReplicaState::Completed;
@@ -252,7 +253,8 @@ impl<'a> Service<'a> {
         let is_unreported = !is_unplaced && known_since_ms.is_none();
         let is_starting =
             is_unreported || self.now_ms.abs_diff(known_since_ms.unwrap_or(self.applied_at_ms)) < STARTUP_PERIOD_MS;
-        // The scheduler is deliberately delaying the replica, such as for a migration or an earlier container.
+        // The scheduler is deliberately delaying the replica, for example until a `pre_deploy` job has finished or an
+        // earlier container has stopped.
         let is_delayed = not_working.is_empty()
             && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
         let is_node_restarting = node_cause.is_none() && not_working.iter().any(|replica| replica.is_node_unresponsive);

@@ -33,7 +33,7 @@ fn route_problem(view: &View, inputs: &DetectionInputs, route: &Route, candidate
     }
     let spec = view.active_spec(&route.deployment)?.services.get(&route.service)?;
     if spec.sandbox.is_some() {
-        // These responses come from the sandbox owners' own applications.
+        // Ignore errors on a sandbox route, because they come from the sandbox owners' own applications.
         return None;
     }
     let service = service_key(&route.deployment, &route.service);

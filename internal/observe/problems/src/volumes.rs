@@ -1,4 +1,4 @@
-//! Detects diverged volume copies. Does no I/O.
+//! Detects diverged volume copies: copies that were replaced, but contain writes that no other copy has. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{Divergence, NodeStatus, VolumeCopy};
@@ -14,7 +14,8 @@ pub(crate) fn find(view: &View) -> Vec<Problem> {
         Some(Problem {
             deployment: Some(copy.deployment.clone()),
             since_ms: Some(writes.until_ms),
-            // Nothing can be done with the copy until its node is back.
+            // Hide the problem while the node is unresponsive, because nothing can be done with the copy until it is
+            // back.
             is_expected: status.is_unresponsive(),
             ..Problem::new(
                 Kind::DataDiverged,

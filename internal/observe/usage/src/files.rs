@@ -1,4 +1,4 @@
-//! Manages one history file per subject. Blocking.
+//! Manages one history file per subject (the node, or a service, volume or route). Blocking.
 //!
 //! A file starts with [`MAGIC`] and the subject's text, padded with zeros to [`HEADER_BYTES`], followed by the ring
 //! buffers. It is never synced: a row that is torn by a power failure fails its checksum.
@@ -20,7 +20,7 @@ use crate::subject::Subject;
 
 const MAGIC: &str = "JUH1 ";
 const HEADER_BYTES: usize = 2048;
-/// Each file is at most 288 KiB.
+/// The maximum number of history files. Each is at most 288 KiB.
 pub(crate) const MAX_SUBJECTS: usize = 1000;
 /// At the subject limit, a subject without a sample for this long is evicted in favor of a new one.
 const IDLE_MS: u64 = 3_600_000;

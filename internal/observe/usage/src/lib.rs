@@ -40,7 +40,7 @@ use crate::error::HistoryError;
 
 /// This many samples are buffered in memory, so that an idle node rarely writes. A crash loses them.
 const MAX_BUFFERED_SAMPLES: usize = 30;
-/// The history is not written with less free space than this, so that it does not use space that the state store needs.
+/// The history is not written with less free space than this, so that it does not use space that the Raft store needs.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Returns whether the history may be written to a disk with this many free bytes.

@@ -38,8 +38,8 @@ fn add(sum: &mut v1::Curve, other: &v1::Curve) {
     sum.peaks.iter_mut().zip(&other.peaks).for_each(|(sum, other)| *sum = peak(*sum, *other));
 }
 
-/// Computes the statistics of one subject's time series over the whole period, and converts total request time to
-/// latency.
+/// Computes the statistics of the time series of one node, service, volume or route over the whole period, and converts
+/// total request time to latency.
 fn summarize(mut all_series: Vec<v1::Curve>) -> Vec<v1::Curve> {
     for series in &mut all_series {
         let known = Vec::from_iter(series.means.iter().filter(|mean| !mean.is_nan()).map(|mean| f64::from(*mean)));

@@ -48,11 +48,11 @@ pub(crate) struct Value {
     pub(crate) peak: f32,
 }
 
-/// Aggregated samples of one subject.
+/// Aggregated samples of one node, service, volume or route.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Row {
     pub(crate) samples: u32,
-    /// One value per quantity. Empty if there are no samples.
+    /// One value per metric. Empty if there are no samples.
     pub(crate) values: Vec<Value>,
 }
 

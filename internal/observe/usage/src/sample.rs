@@ -114,7 +114,8 @@ impl Sample {
         let duration = counters.duration.as_secs_f64();
         let mut rates =
             row([requests, counters.errors as f64, duration].map(|count| count / period.as_secs_f64().max(1.0)));
-        // The sum stays a rate, so that a mean over slots and nodes weights all requests equally.
+        // Set only the peak to the latency. The sum stays a rate (request time per second), so that a mean over time
+        // and nodes weights all requests equally.
         if let Some(latency) = rates.values.last_mut() {
             latency.peak = (duration / requests) as f32;
         }

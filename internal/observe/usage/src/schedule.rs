@@ -13,14 +13,15 @@ const VOLUME_INTERVAL: Duration = Duration::from_mins(15);
 const COOLDOWN_FACTOR: u32 = 500;
 const MAX_COOLDOWN: Duration = Duration::from_hours(24);
 
-/// Returns the end of the next slot to sample, in milliseconds since the Unix epoch. It is never before `now_ms`.
+/// Returns the end of the next slot (10 s interval) to sample, in milliseconds since the Unix epoch. It is never before
+/// `now_ms`.
 ///
 /// A slot that is about to end is skipped, because a timer that fired slightly early would otherwise sample it twice.
 pub fn next_sample_ms(now_ms: u64) -> u64 {
     (now_ms + SAMPLE_MS / 10).next_multiple_of(SAMPLE_MS)
 }
 
-/// Returns whether a copy's size is recorded. Only a volume with current data is measured.
+/// Returns whether the size of this node's copy of a volume is recorded. Only a volume with current data is measured.
 pub fn is_measured(copy: &VolumeCopy) -> bool {
     copy.is_written && !copy.is_superseded() && !copy.is_file() && !copy.is_host_path()
 }

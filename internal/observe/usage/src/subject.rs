@@ -1,4 +1,4 @@
-//! Defines the subjects that have a usage history, and their metrics.
+//! Defines the *subjects* (nodes, services, volumes and routes) that have a usage history, and their metrics.
 
 /// The kinds of subjects, in response order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -69,7 +69,8 @@ fn subject_series<'a>(
             let value = subject_samples.values.get(index).copied().unwrap_or_default();
             match sample_divisor(subject.kind, subject_samples.samples, node.samples) {
                 0 => (f32::NAN, f32::NAN),
-                // A sample holds zero while Docker's disk is unknown or is the same as the data disk.
+                // Report zero as a missing value. A sample holds zero while Docker's disk is unknown or is the same as
+                // the data disk.
                 _ if *quantity == ENGINE_DISK && value.peak <= 0.0 => (f32::NAN, f32::NAN),
                 samples => (value.sum / samples as f32, value.peak),
             }
@@ -92,7 +93,8 @@ fn sample_divisor(kind: Kind, subject_samples: u32, node_samples: u32) -> u32 {
     match kind {
         Kind::Node | Kind::Volume => subject_samples,
         Kind::Service if subject_samples == 0 => 0,
-        // A rescheduled replica ran on each of two nodes for part of the time, and must not count twice in their sum.
+        // Average over all of the node's samples. Otherwise a rescheduled replica, which ran on each of two nodes for
+        // part of the time, would count twice in their sum.
         Kind::Service | Kind::Route => subject_samples.max(node_samples),
     }
 }

@@ -30,7 +30,8 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
     let slots_in_step = slots.div_ceil(request.points.into());
     let points = slots.div_ceil(slots_in_step);
     let step_ms = slots_in_step * ring.slot_ms;
-    // A last point that covers only the current slot would often be empty.
+    // With one slot per point, end before the current slot, because a point that covers only that slot would often be
+    // empty.
     let end_slot = if slots_in_step == 1 { until_ms / ring.slot_ms } else { until_ms.div_ceil(ring.slot_ms) };
     Ok(v1::NodeHistoryRequest {
         start_ms: (end_slot * ring.slot_ms).saturating_sub(points * step_ms),
@@ -45,7 +46,7 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
 pub(crate) fn ring_of(request: &v1::NodeHistoryRequest) -> Result<(RingBuffer, u64), HistoryError> {
     let ring = RING_BUFFERS.into_iter().find(|ring| ring.slot_ms == request.slot_ms).ok_or(HistoryError::NoRing)?;
     let length_ms = request.step_ms.checked_mul(request.points.into()).ok_or(HistoryError::NoRing)?;
-    // The last step may extend beyond the period.
+    // Allow up to twice the ring buffer's length, because the last step may extend beyond the period.
     let is_bounded = request.points <= MAX_POINTS && (1..=2 * ring.length_ms()).contains(&length_ms);
     if !is_bounded {
         return Err(HistoryError::NoRing);

@@ -65,7 +65,8 @@ pub(super) fn read_required(
                     build.secrets.insert(format!("secrets.{key}"));
                 }
             }
-            // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
+            // Unreachable as long as every supported key in `reading::keys` has a parser, which a test checks.
+            // Rejecting the key is safer than ignoring it.
             _ => report.invalid(&value, format!("no parser for key `{key}`")),
         }
     }

@@ -44,8 +44,8 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
 }
 
 /// Returns whether a missing host path may be created as a directory. This excludes socket paths, where a directory
-/// would break the process that creates the socket. It also excludes paths with placeholders: they are never looked up
-/// on the nodes, so their data may already exist on another node.
+/// would break the process that creates the socket. It also excludes paths with placeholders: JACO does not check which
+/// nodes have such a path, so its data may already exist on another node.
 fn may_be_created(path: &str) -> bool {
     jaco_types::is_data_path(path) && !jaco_types::Placeholder::is_in(path)
 }

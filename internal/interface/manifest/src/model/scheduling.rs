@@ -96,7 +96,8 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     let container = &mut service.container;
     container.command = entry.command.clone().or(container.command.take());
     container.healthcheck = Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
-    // If the job kept the hostname or an alias, the service's DNS name would resolve to the job's container.
+    // Remove the service's names. If the job kept the hostname or an alias, the service's DNS name would resolve to the
+    // job's container.
     (container.container_name, container.hostname, container.hooks, container.probe) = Default::default();
     container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
     (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
@@ -212,7 +213,8 @@ fn find_templates(
             placeholders.len() > Templates::MAX_PLACEHOLDERS,
             "a service can have at most 128 placeholders such as `.Replica.ID`",
         ),
-        // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
+        // Reject the next two cases, because an empty `.Replica.Peers`, or a service name that consists of dots, could
+        // turn a path component into `..`.
         (
             path_placeholders.contains(&Placeholder::Peers),
             "`.Replica.Peers` cannot be used in a path, a hostname or a volume name",

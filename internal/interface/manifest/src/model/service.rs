@@ -23,7 +23,8 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
         let is_handled =
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
         if !is_handled {
-            // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
+            // Unreachable as long as every supported key in `reading::keys` has a parser, which a test checks.
+            // Rejecting the key is safer than ignoring it.
             report.invalid(&value, format!("no parser for key `{key}`"));
         }
     }

@@ -19,7 +19,8 @@ const MAX_HINTS: usize = 100;
 /// Maximum number of items per list.
 pub(crate) const MAX_ITEMS: usize = 2_000;
 
-/// Collects diagnostics, and annotates each with the affected service and feature.
+/// Collects diagnostics, and annotates each with the affected service and feature (the name of a setting, such as
+/// `deploy.labels`).
 pub(crate) struct Report<'d> {
     diagnostics: &'d mut Diagnostics,
     service: Option<String>,

@@ -146,7 +146,7 @@ fn inline_files(
     let existing_entry = service.get(target_key).filter(|explicit| !explicit.is_null());
     let explicit = existing_entry
         .map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
-    // The model reports a value that is neither a list nor a mapping.
+    // `model::build` reports a value that is neither a list nor a mapping.
     let Ok(explicit) = explicit else { return 0 };
     let is_compose = reader.parsing_mode == ParsingMode::Compose;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
@@ -195,7 +195,8 @@ fn inline_files(
         return copied_bytes;
     }
     for explicit in explicit.entries() {
-        // In the `earlier` parsing mode, a key without a value keeps the value from the file.
+        // In the parsing mode of earlier JACO versions (`reading: earlier`), a key without a value keeps the value from
+        // the file.
         if is_compose || !explicit.value.is_null() || merged.get(&explicit.key).is_none() {
             merged.set(explicit.clone());
         }

@@ -1,5 +1,5 @@
-//! Defines the two parsing modes for a project, and the marker that records the mode in the compose YAML sent to the
-//! daemon.
+//! Defines the two parsing modes for a project (`reading: compose` or `reading: earlier` in `jaco.yaml`), and the
+//! marker that records the mode in the compose YAML sent to the daemon.
 //!
 //! Deployments that predate the `compose` mode must not change unexpectedly, so `jaco apply` keeps the `earlier` mode
 //! for a deployment whose YAML has no marker.

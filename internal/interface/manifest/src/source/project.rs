@@ -35,7 +35,7 @@ pub struct Project {
     pub jaco_path: String,
     /// The compose YAML to send. It references no files or variables.
     pub compose_yaml: String,
-    /// The same document as a tree for the model, with positions in the user's files.
+    /// The same document as a tree for `model::build`, with positions in the user's files.
     pub compose: Node,
     /// The base directory of relative paths. Empty for the current directory.
     pub directory: String,

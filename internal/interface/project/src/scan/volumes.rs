@@ -99,7 +99,8 @@ impl Scanner<'_> {
     pub(super) fn plan_volume(&mut self, path: &str) -> Result<(), ProjectError> {
         let choice = self.choice_for(path)?;
         let keeps_files = choice == Some(Choice::KeepFiles);
-        // Previews are applied by scripts, which cannot respond to a prompt, and their data is disposable.
+        // Merge by default for a preview. Previews are applied by scripts, which cannot respond to a prompt, and their
+        // data is disposable.
         let merges_by_default = self.is_preview() && !keeps_files;
         if choice == Some(Choice::MergeFiles) || merges_by_default {
             self.scan.merged.insert(path.to_owned());

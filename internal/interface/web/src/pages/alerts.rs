@@ -11,7 +11,7 @@ use crate::components::{
 use crate::request_context::{RequestContext, UserContext, deadline};
 
 const MAX_ROWS: usize = 200;
-/// Matches the interval at which an alert is repeated.
+/// The duration of a silence. It matches the interval at which an alert is repeated.
 const SILENCE_HOURS: u32 = 4;
 
 pub(super) async fn load(context: &RequestContext) -> Result<Markup, UserError> {

@@ -50,7 +50,7 @@ pub(super) fn list(user: &UserContext, status: &v1::StatusResponse, with_buttons
         let verb = if is_cordoned { Verb::Uncordon } else { Verb::Drain };
         let cells = [
             html! { span.name { (node.hostname) } },
-            // Only a leader can detect that a node is down.
+            // Without a quorum, show a healthy node as unknown, because only a leader can detect that a node is down.
             if user.no_quorum_for.is_some() && tone == Tone::Good {
                 state(Tone::Off, "unknown")
             } else {

@@ -32,8 +32,8 @@ impl ReplicaCounts {
         ReplicaCounts { desired: counts.desired + unplaced as usize, ..counts }
     }
 
-    /// Like [`Self::of`], but also counts standby replicas and the old containers of rescheduled replicas, because they
-    /// run on a node too.
+    /// Like [`Self::of`], but also counts standby replicas (temporary substitutes for replicas on unresponsive nodes)
+    /// and the old containers of rescheduled replicas, because they run on a node too.
     pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> ReplicaCounts {
         let mut counts = ReplicaCounts::default();
         for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Stopping) {

@@ -36,7 +36,8 @@ fn result(revision: &v1::Revision) -> Markup {
 
 pub(super) async fn load(context: &RequestContext, name: &str, number: u64) -> Result<Markup, UserError> {
     let request = v1::GetDeploymentRequest { name: name.to_owned(), revision: Some(number), with_changes: true };
-    // Keep the manifests out of the page, because they are not redacted on the control socket.
+    // Use only the diff. The manifests must stay out of the page, because they are not redacted for a caller on the
+    // control socket.
     let diff = context.client.get_deployment(request, deadline()).await?.changes;
     let history = context.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
     let revision = history.revisions.iter().find(|revision| revision.revision == number).cloned().unwrap_or_default();

@@ -46,7 +46,7 @@ enum ReadOutcome {
     Corrupt,
     /// Lines may have been skipped or repeated. Only a read without follow mode can determine which lines come next.
     Uncertain,
-    /// Docker sends no tail, for example after its log file was truncated.
+    /// Docker does not respond to a read with `tail`, for example after its log file was truncated.
     NoTail,
 }
 
@@ -97,7 +97,8 @@ impl Reader {
                 progress.failure.clone_from(&failure);
             });
             if failure.is_none() && request.is_being_removed {
-                // Another read would only race with the removal.
+                // Wait until the container is gone or its removal is canceled. Another read would only race with the
+                // removal.
                 drop(requests.wait_for(|new| new.is_gone || !new.is_being_removed).await);
                 continue;
             }
@@ -124,7 +125,8 @@ impl Reader {
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
         self.set_position(position);
         self.logs.disk().with(Disk::ensure_space).await?;
-        // Ignore a loss time in the future, because it would also cover the lines of a new container.
+        // If the read positions were lost, skip the lines up to the time of the loss. Ignore such a time if it is in
+        // the future, because it would also cover the lines of a new container.
         if position.is_none() && (1..=self.now_ns()).contains(&lost_at_ns) {
             self.skip_uncertain(Uncertainty::PositionLost { at_ns: lost_at_ns }).await?;
         }
@@ -174,7 +176,7 @@ impl Reader {
     async fn skip_uncertain(&mut self, uncertainty: Uncertainty) -> Result<(), UserError> {
         let (mut since_ns, until_ns, reason) = match uncertainty {
             Uncertainty::PositionLost { at_ns } => (at_ns, at_ns, POSITION_LOST),
-            // Lines that were rotated away may have had any timestamp.
+            // Make the gap cover all times, because lines that were rotated away may have had any timestamp.
             Uncertainty::ClockSetBack => (0, u64::MAX, CLOCK_SET_BACK),
         };
         let entire_log = ReadOptions { follow: false, since_ms: None, tail: None };
@@ -182,7 +184,8 @@ impl Reader {
         let mut skipped = None;
         while let Some(line) = lines.try_next().await?.filter(|line| line.time_ns <= until_ns) {
             if line.time_ns == 0 {
-                // Docker cannot read past a torn line, and the lines after it may also be stored already.
+                // A line without a timestamp is partially written. Docker cannot read past it, and the lines after it
+                // may also be stored already, so skip by time instead.
                 skipped = Some(position_after_time(until_ns.min(self.now_ns())));
                 break;
             }

@@ -37,7 +37,7 @@ impl Resume {
     pub(super) fn classify(&mut self, time_ns: u64) -> Step {
         let Some(target) = self.target else { return Step::Take };
         self.seen += 1;
-        // A position without repeats comes from `position_after_time` and refers to a time, not a line. Any earlier
+        // A position with `repeats == 0` comes from `position_after_time` and refers to a time, not a line. Any earlier
         // line then proves that the read skipped nothing.
         let is_exact_line = target.repeats > 0;
         if !is_exact_line && time_ns > target.time_ns && self.seen > 1 {

@@ -29,7 +29,7 @@ const MAX_LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) enum ReadError {
     Failed(UserError),
     Stalled,
-    /// Docker has not started sending the tail.
+    /// Docker has not sent the first line of a read with `tail`.
     NoTail,
 }
 
@@ -40,7 +40,8 @@ pub(super) fn read(logs: &Logs, container: String, read_options: ReadOptions, de
     if read_options.tail.is_none_or(|tail| tail == 0) {
         return lines;
     }
-    // A tail is requested only if the log has had lines, so the first line is due immediately.
+    // Apply a timeout to the first line. A read uses `tail` only if the log has had lines, so that line is due
+    // immediately.
     let started = async move {
         match timeout(MIN_LIVE_CHECK_INTERVAL, StreamExt::into_future(lines)).await {
             Ok((Some(first), rest)) => stream::iter([first]).chain(rest).boxed(),

@@ -26,7 +26,7 @@ impl ExportSettings {
     /// Parses the `url` setting. The error never includes the value.
     pub fn parse_url(text: &str) -> Result<Url, String> {
         let url = parse_url(text, ["https", "http"])?;
-        // The configuration is included in every debug bundle.
+        // Reject secrets in the URL, because the configuration is included in every debug bundle.
         if url_credentials(&url).is_some() || url.query().is_some() {
             return Err(
                 "the URL must not contain credentials or a query string; put them in `headers_file` as headers"

@@ -56,7 +56,7 @@ pub(super) async fn send_new(context: SearchContext, warned_nodes: BTreeSet<Node
         tokio::select! {
             Some(stream_event) = follower.streams.next() => follower.handle(stream_event, client).await,
             _ = tick.tick() => {
-                // The last lines have had one interval to arrive.
+                // Stop one interval after the deletion was noticed, so that the last lines have had time to arrive.
                 if was_deleted {
                     return;
                 }

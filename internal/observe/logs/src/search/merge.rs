@@ -17,8 +17,8 @@ use crate::responses::is_gap;
 /// A node that is still searching sends messages far more often than this.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const BATCH_BYTES: usize = 256 << 10;
-/// If a tail is larger than this, its oldest lines are sent without waiting for the end. Each node has already trimmed
-/// its own lines to the tail.
+/// If the lines for `--tail` exceed this size, the oldest ones are sent without waiting for the end. Each node has
+/// already trimmed its own lines to the tail.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 
 /// A stream of lines in chronological order.
@@ -154,7 +154,8 @@ impl LineBuffer {
             }
             kept.push_front(line);
         }
-        // Lines that are missing before a complete tail were not requested, so drop those gaps.
+        // If the tail has as many lines as requested, drop the gaps before it: the lines that they stand for were not
+        // requested.
         let is_full = tail == 0 || counts.values().any(|count| *count == tail);
         while is_full && kept.front().is_some_and(is_gap) {
             kept.pop_front();

@@ -111,7 +111,8 @@ fn read_engine(context: &SearchContext, view: &View, node: &Node, error: &UserEr
         opened.warnings.push((node.hostname.to_string(), format!("only existing containers are searched: {reason}")));
     }
     let since_ms = context.request.search.as_ref().and_then(|search| search.from_ms);
-    // Docker would apply the tail before the search has filtered the lines.
+    // Do not pass `tail` to Docker for a text search, because Docker would apply it before the search has filtered the
+    // lines.
     let tail = if context.query.filters_by_text() { None } else { context.query.tail };
     for replica in context.replicas_on(view, node) {
         let responses =
