@@ -36,8 +36,8 @@ impl backups_server::Backups for Api {
         respond(async {
             if !caller.requester().permissions.allows_privileged {
                 let text = format!(
-                    "{} lacks the privileged permission, which is required because a backup repository receives \
-                     the data of every deployment; run this command as root on a node, or issue a token there with \
+                    "{} is not allowed to set up a backup repository, because it receives the data of every \
+                     deployment; run this command as root on a node, or use an admin token issued with \
                      `--allow-privileged`",
                     caller.name
                 );

@@ -115,7 +115,7 @@ impl Api {
         if build.network == BuildNetwork::Host && !build_requester.permissions.has_host_access() {
             let text = format!(
                 "{identity} lacks the host access permission, which `build.network: host` requires; remove that \
-                 setting"
+                 setting, or use an admin token or a token issued with `--allow-privileged`"
             );
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("fields", "build.network"));
         }

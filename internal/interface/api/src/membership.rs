@@ -42,7 +42,7 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
     if request.public_names.len() > Node::MAX_PUBLIC_NAMES {
         return Err(invalid(
             "public_names",
-            format!("a node can have at most {} public names", Node::MAX_PUBLIC_NAMES),
+            format!("a node can have at most {} `public_names` in jacod.yaml", Node::MAX_PUBLIC_NAMES),
         ));
     }
     let public_names = request.public_names.iter().map(|name| PublicName::new(name.as_str())).collect();

@@ -129,8 +129,8 @@ pub(crate) fn check_node(view: &View, node: NodeId, public_key: &str, incarnatio
         MembershipStatus::Unknown(reason) => (ErrorCode::NodeUnknown, reason),
         MembershipStatus::OtherIncarnation => (
             ErrorCode::ClusterIncarnationMismatch,
-            "the calling and responding nodes belong to different incarnations of the cluster; the node from before \
-             the restore or recovery must rejoin",
+            "the cluster was restored or recovered, and either the calling or the responding node still has the \
+             earlier cluster state; that node must rejoin",
         ),
     };
     Err(UserError::new(code, text).with("node_id", node))

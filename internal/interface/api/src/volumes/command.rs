@@ -84,7 +84,8 @@ impl Api {
             && !requester(&view, &command.identity)?.permissions.allows_privileged
         {
             let text = format!(
-                "{} lacks the privileged permission, which is required to copy Docker Compose volumes from the host",
+                "{} is not allowed to copy Docker Compose volumes from the host; run this command as root on a node, \
+                 or use an admin token issued with `--allow-privileged`",
                 command.identity
             );
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
