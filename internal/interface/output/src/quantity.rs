@@ -9,7 +9,7 @@ pub struct Quantity {
     /// A short label for a narrow column.
     pub label: &'static str,
     pub title: &'static str,
-    /// Whether a terminal also charts this metric in the overview, which lists many nodes or services.
+    /// Whether `jaco top --since` also charts this metric in its overview, without a target or `--nodes`.
     pub is_primary: bool,
     pub format_value: fn(f32) -> String,
     /// The minimum value for the top of a chart's axis, so that noise from an idle node or service does not look like a
