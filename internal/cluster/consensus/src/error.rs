@@ -21,10 +21,12 @@ pub enum OpenError {
         /// The underlying error.
         source: io::Error,
     },
-    /// The directory belongs to another node or incarnation, or its identity file cannot be read.
+    /// The directory belongs to another node or cluster incarnation, or its identity file cannot be read. Each cluster
+    /// restore or recovery starts a new incarnation.
     #[error(transparent)]
     Owner(#[from] OwnerError),
-    /// The sequence number file could not be read.
+    /// The file with this node's sequence number, from which it detects a restore from a disk snapshot, could not be
+    /// read.
     #[error("cannot read {}", path.display())]
     SequenceFile {
         /// The file.

@@ -3,7 +3,8 @@
 //! [`ReplicatedStore`] is the store that all other crates use (it implements [`jaco_state::Store`]). Its parts:
 //! - [`FileLog`] stores the entries, the vote and the committed index in segment files. Writes that it reports as
 //!   complete are on disk.
-//! - Snapshots are files. They are written from an immutable view while the store keeps serving requests.
+//! - Snapshots are files. They are written from a view (an immutable version of the state) while the store keeps
+//!   serving requests.
 //! - The state machine is in memory. At startup, it is rebuilt from the newest snapshot and the log entries after it.
 //!
 //! The trait bound on [`Runtime`] is the only part of openraft in this crate's public interface. Files and messages use
@@ -12,8 +13,8 @@
 //!
 //! Invariants:
 //! - An acknowledged transaction is on disk on a quorum.
-//! - A detected clone does not count toward a quorum. A node that is known to have lost votes or entries counts only
-//!   when that loss can no longer affect the result ([`SelfCheck`]).
+//! - A detected clone (a second server with a node's identity) does not count toward a quorum. A node that is known to
+//!   have lost votes or entries counts only when that loss can no longer affect the result ([`SelfCheck`]).
 //! - Raft never encounters a full disk. Log space is preallocated, and when it runs out, proposals are rejected before
 //!   they reach Raft.
 //! - Any other I/O error is fatal: Raft stops, and [`ReplicatedStore::fatal`] returns the reason.

@@ -26,7 +26,7 @@ const READ_BYTES: u64 = 4 << 20;
 pub struct OfflineState {
     /// The newest snapshot with all later log entries applied, even those that are not known to be committed.
     pub machine: StateMachine,
-    /// The data directory's incarnation ID.
+    /// The data directory's incarnation ID, which changes with each cluster restore or recovery.
     pub incarnation: u64,
 }
 

@@ -12,7 +12,7 @@ use crate::self_check::MemorySequenceFile;
 use crate::snapshot::SnapshotStorage;
 use crate::transport::{NoPeers, Transport};
 
-/// The highest feature level that this version supports.
+/// The highest feature level (version of the stored formats) that this binary supports.
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// A source of random numbers. A simulation provides its own, so that runs are reproducible.
@@ -34,7 +34,8 @@ impl Randomness for SystemRandomness {
 /// Authorizes the writes that other nodes forward to this leader. The sending node has checked them too, but its view
 /// may be stale, and the node may be faulty or compromised.
 pub trait WriteAuthorizer: Send + Sync + 'static {
-    /// Returns whether a command's actor is a node rather than a person. Only that node itself may send the command.
+    /// Returns whether a daemon component issued the command, rather than an operator. Such a command is accepted only
+    /// from the node that issued it, so another node must not forward it.
     fn actor_is_node(&self, command: &Command) -> bool;
 
     /// Authorizes a command that node `from` sent. `view` contains every change that this leader has acknowledged.
@@ -91,8 +92,9 @@ pub struct Limits {
     pub space_check_interval: Duration,
     /// The store's size quota, in bytes of records. Above it, an operator's changes must not grow the store.
     pub store_quota_bytes: u64,
-    /// How often a node writes a new sequence number, while the cluster state is changing or the node stores container
-    /// data. A restore from a disk snapshot that is younger than this interval may go undetected.
+    /// The interval at which a node writes a new sequence number, a counter that reveals a restore from a disk
+    /// snapshot. The node writes one only while the cluster state is changing or the node stores container data. A
+    /// restore from a disk snapshot that is younger than this interval may go undetected.
     pub sequence_number_interval: Duration,
     /// Limits for watches.
     pub hub: HubLimits,
@@ -141,9 +143,10 @@ impl Default for Timing {
     /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 345 ms late before the
     /// lease expires.
     ///
-    /// Heartbeats account for most of an idle node's CPU time. The leader confirms the node sessions every second with
-    /// a linearizable read, which also serves as a heartbeat. Four intervals last slightly longer than a second, so
-    /// that read replaces every fourth heartbeat, provided that it takes less than 20 ms.
+    /// Heartbeats account for most of an idle node's CPU time. The leader performs a linearizable read every second,
+    /// before it responds to the nodes' own heartbeats. That read also serves as a Raft heartbeat. Four intervals last
+    /// slightly longer than a second, so that read replaces every fourth heartbeat, provided that it takes less than 20
+    /// ms.
     fn default() -> Self {
         Timing {
             heartbeat: Duration::from_millis(255),
@@ -174,12 +177,12 @@ pub struct Options {
     /// The `host:port` address at which other nodes reach this node's Raft endpoint. It is stored in the Raft
     /// membership of a cluster that is initialized here, and sent in vote requests.
     pub address: String,
-    /// The incarnation ID of the cluster that the node joins or belongs to. A new data directory is created with it,
-    /// and a directory with a different ID is rejected. With `None`, a new directory gets a random ID, and an existing
-    /// one keeps its own.
+    /// The incarnation ID of the cluster that the node joins or belongs to. Each cluster restore or recovery starts a
+    /// new incarnation. A new data directory is created with it, and a directory with a different ID is rejected. With
+    /// `None`, a new directory gets a random ID, and an existing one keeps its own.
     pub incarnation: Option<u64>,
-    /// The highest feature level that this node supports. It does not serve a cluster at a higher level, because it
-    /// could not read all records.
+    /// The highest feature level that this node supports. The store refuses to run in a cluster at a higher level,
+    /// because it could not read all records.
     pub feature_level: u32,
     /// A log to use instead of files in the data directory.
     pub log: Option<Arc<dyn LogStorage>>,

@@ -43,8 +43,8 @@ pub enum OwnerError {
     },
     /// The directory belongs to another cluster incarnation.
     #[error(
-        "according to {}, this data directory belongs to incarnation {found:016x}, but this node belongs to \
-         incarnation {expected:016x}",
+        "according to {}, this data directory belongs to another cluster, or predates a restore or recovery \
+         (incarnation ID {found:016x}, expected {expected:016x})",
         path.display()
     )]
     OtherIncarnation {

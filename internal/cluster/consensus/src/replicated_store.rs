@@ -59,8 +59,8 @@ pub enum Phase {
 /// This node's replicated store. Cheap to clone, and all clones refer to the same store.
 ///
 /// Runs on the tokio runtime on which it was opened. It has six tasks (proposal batching, forwarding, compaction, the
-/// self-check, the timer, and a monitor for Raft failures) and the two [`FileLog`](crate::FileLog) threads.
-/// [`ReplicatedStore::shutdown`] stops all of them.
+/// check for clones and disk snapshot restores, the timer, and a monitor for Raft failures) and the two
+/// [`FileLog`](crate::FileLog) threads. [`ReplicatedStore::shutdown`] stops all of them.
 ///
 /// `R` is the runtime that Raft runs on: tokio in the daemon, [`SeededRuntime`](crate::SeededRuntime) in a simulation.
 pub struct ReplicatedStore<R: Runtime = TokioRuntime> {
@@ -119,8 +119,8 @@ impl ReplicatedStore {
         Box::pin(open::open(options))
     }
 
-    /// Opens the store of a node that belongs to a cluster, with the incarnation ID from its join record. An empty
-    /// store from before the join has a different incarnation ID, and is removed.
+    /// Opens the store of a node that belongs to a cluster, with the incarnation ID from its join record
+    /// (`node/join.json`). An empty store from before the join has a different incarnation ID, and is removed.
     pub fn open_joined(options: Options, record: &JoinRecord) -> BoxFuture<'_, Result<ReplicatedStore, OpenError>> {
         Box::pin(open_joined::open_joined(options, record))
     }
@@ -145,7 +145,8 @@ impl<R: Runtime> ReplicatedStore<R> {
         self.inner.node_id
     }
 
-    /// Returns the incarnation ID of the data directory, and of the cluster that is initialized in it.
+    /// Returns the incarnation ID of the data directory, and of the cluster that is initialized in it. Each cluster
+    /// restore or recovery starts a new incarnation.
     pub fn incarnation(&self) -> u64 {
         self.inner.incarnation
     }
@@ -260,7 +261,8 @@ impl<R: Runtime> ReplicatedStore<R> {
         self.inner.quorum_contact.record(self.inner.leadership());
     }
 
-    /// Returns a receiver for the current and future results of this node's self-check.
+    /// Returns a receiver for the current and future results of this node's self-check, which detects whether it is a
+    /// clone or was restored from a disk snapshot.
     pub fn self_check(&self) -> watch::Receiver<SelfCheck> {
         self.inner.gate.subscribe()
     }

@@ -3,8 +3,8 @@
 //! Raft assumes that a node remembers its votes and entries, and that it runs on only one machine. A server that is
 //! started from a snapshot violates one of these assumptions. To detect that, a node writes a sequence number to its
 //! disk and then to the cluster state: a disk that lacks the committed number was restored. [`rules`] contains the
-//! decisions, [`Gate`] applies them to every request, and [`SequenceFile`] persists the result across restarts. See
-//! `docs/adr/0024-marks.md` for the rationale.
+//! decisions, [`Gate`] applies them to every request between nodes, and [`SequenceFile`] persists the result across
+//! restarts. See `docs/adr/0024-marks.md` for the rationale.
 //!
 //! Invariants:
 //! - A node counts as restored only on evidence from a cluster node, and as a clone only if another machine responds
@@ -45,7 +45,8 @@ pub enum SelfCheck {
 }
 
 impl SelfCheck {
-    /// Returns whether the node may open a session. The leader treats the session's address as the node's address.
+    /// Returns whether the node may open its heartbeat stream (session) to the leader. The leader treats the address in
+    /// that stream as the node's address.
     pub fn may_open_session(&self) -> bool {
         match self {
             SelfCheck::Passed | SelfCheck::Restored | SelfCheck::CaughtUp => true,
@@ -53,7 +54,7 @@ impl SelfCheck {
         }
     }
 
-    /// Returns whether the node may run containers and the mesh.
+    /// Returns whether the node may run containers and join the WireGuard mesh.
     pub fn may_run_workloads(&self) -> bool {
         match self {
             SelfCheck::Passed | SelfCheck::CaughtUp => true,
@@ -97,7 +98,7 @@ pub enum StartupAction {
     Start,
     /// Stop the containers, and start the workloads after catching up.
     StopUntilCaughtUp,
-    /// Stop the containers and leave the mesh, because the machine is a clone.
+    /// Stop the containers and leave the WireGuard mesh, because the machine is a clone.
     StopPermanently {
         /// The `host:port` address at which the original responded.
         original: String,

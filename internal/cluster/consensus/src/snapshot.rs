@@ -125,9 +125,13 @@ pub enum SnapshotOpenError {
         /// The snapshot's format version.
         found: u32,
     },
-    /// The snapshot belongs to another incarnation.
-    #[error("Raft snapshot {} belongs to incarnation {found:016x}, but this data directory belongs \
-             to incarnation {expected:016x}", path.display())]
+    /// The snapshot belongs to another cluster, or predates a cluster restore or recovery (each starts a new
+    /// incarnation).
+    #[error(
+        "Raft snapshot {} belongs to another cluster, or predates a restore or recovery (incarnation ID \
+         {found:016x}, expected {expected:016x})",
+        path.display()
+    )]
     WrongIncarnation {
         /// File.
         path: PathBuf,

@@ -1,4 +1,4 @@
-//! Stores a node's blobs in a directory. All functions block.
+//! Stores a node's blobs (uploaded project files, named by their SHA-256 and size) in a directory. All functions block.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
-//! Stores project files, which `jaco apply` uploads, as blobs on the nodes' disks. A blob is a file named by its
-//! SHA-256 and size; the cluster state contains only these names.
+//! Stores project files (bind mounts with relative paths, which `jaco apply` uploads) as blobs on the nodes' disks. A
+//! blob is a file named by its SHA-256 and size; the cluster state contains only these names.
 //!
 //! Invariants:
 //! - A blob under its final name has been verified and synced, and is verified again before each use.

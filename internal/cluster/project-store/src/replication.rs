@@ -1,4 +1,5 @@
-//! Replicates blobs between nodes. Each node fetches its missing blobs from the others.
+//! Replicates blobs (uploaded project files, named by their SHA-256 and size) between nodes. Each node fetches its
+//! missing blobs from the others.
 
 use std::collections::BTreeSet;
 use std::fs::File;

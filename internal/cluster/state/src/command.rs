@@ -248,7 +248,7 @@ fn stored_event(event: AuditEvent) -> StoredAuditEvent {
 /// The metadata that the leader adds to a command when it writes it to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stamp {
-    /// The cluster's incarnation ID, or 0 before its first `ClusterMeta`.
+    /// The cluster's incarnation ID, which changes with each restore or recovery. 0 before its first `ClusterMeta`.
     pub incarnation: u64,
     /// The leader's cluster time, milliseconds since the Unix epoch.
     pub time_ms: u64,

@@ -24,7 +24,7 @@ impl View {
     }
 
     /// Returns whether a service has no pinned digest, and is pinned on its first pull. This applies only to pull
-    /// policies that prefer the registry, because with the others each node may have its own local image.
+    /// policies that try the registry first, because with the others each node may have its own local image.
     pub fn is_pinned_by_pull(&self, service: &ServiceSpec) -> bool {
         service.container.digest.is_none()
             && matches!(service.pull_policy, PullPolicy::PreferRemote | PullPolicy::Always)

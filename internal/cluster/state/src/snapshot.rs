@@ -34,7 +34,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// A snapshot's incarnation ID, log position and size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The cluster's incarnation ID, or 0 before it is initialized.
+    /// The cluster's incarnation ID, which changes with each restore or recovery. 0 before the cluster is initialized.
     pub incarnation: u64,
     /// Log index of the last entry in it.
     pub index: u64,

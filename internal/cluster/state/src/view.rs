@@ -217,7 +217,8 @@ impl View {
         self.list_under(deployment.as_str())
     }
 
-    /// Returns the copies of the volume with this Docker name.
+    /// Returns the copies of the volume with this Docker name. A volume is local to one node, so each node has its own
+    /// copy.
     pub fn copies_of<'a>(&'a self, volume: &str) -> impl Iterator<Item = &'a VolumeCopy> + use<'a> {
         self.list_under(volume)
     }
@@ -352,7 +353,7 @@ impl View {
         self.get::<jaco_types::NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
     }
 
-    /// Returns whether the cluster records volume copies.
+    /// Returns whether the cluster's feature level is high enough to store `VolumeCopy` records.
     pub fn records_volumes(&self) -> bool {
         self.cluster().is_some_and(ClusterMeta::records_volumes)
     }
@@ -370,7 +371,7 @@ impl View {
     }
 
     /// Returns the jobs of a deployment. Those of an aborted revision remain until the next change, so that their logs
-    /// can be read. A job of any revision remains while its migration is running.
+    /// can be read. A job of any revision remains while its `pre_deploy` run is active.
     pub fn jobs_of(&self, deployment: &Deployment) -> BTreeMap<&ServiceName, &JobSpec> {
         let aborted = deployment.outcomes.last_abort.as_ref().map(|rollout| rollout.target_revision);
         let specs = aborted
@@ -386,7 +387,8 @@ impl View {
             .collect()
     }
 
-    /// Returns the desired replicas of a deployment, in all roles.
+    /// Returns the desired replicas of a deployment, including standby replicas, job runs and the old copies of moving
+    /// replicas.
     pub fn replicas_of<'a>(&'a self, deployment: &'a DeploymentName) -> impl Iterator<Item = &'a ReplicaDesired> {
         self.list_prefix::<ReplicaDesired>(deployment.as_str()).filter(move |replica| replica.deployment == *deployment)
     }
@@ -418,7 +420,8 @@ impl View {
         (!is_replaced).then_some(custom)
     }
 
-    /// Returns the cluster's incarnation ID, or 0 before it is initialized.
+    /// Returns the cluster's incarnation ID, which changes with each restore or recovery. Returns 0 before the cluster
+    /// is initialized.
     pub fn incarnation(&self) -> u64 {
         self.cluster().map_or(0, |cluster| cluster.incarnation)
     }

@@ -30,7 +30,8 @@ use crate::data_dir::remove_temporary_files;
 pub struct FileLogOptions {
     /// The segment directory. It is created with mode 0700 if it is missing.
     pub directory: PathBuf,
-    /// The data directory's incarnation ID, which is written into every segment.
+    /// The data directory's incarnation ID, which changes with each cluster restore or recovery. It is written into
+    /// every segment.
     pub incarnation: u64,
     /// The size of new segments in bytes. Must be at least four times `max_record_bytes`.
     pub segment_bytes: u64,

@@ -61,8 +61,12 @@ pub enum LogOpenError {
         /// The segment's format version.
         found: u32,
     },
-    /// The segment belongs to another cluster, or predates a restore.
-    #[error("{} belongs to incarnation {found:016x}, but this data directory belongs to incarnation {expected:016x}", path.display())]
+    /// The segment belongs to another cluster, or predates a cluster restore or recovery.
+    #[error(
+        "Raft log segment {} belongs to another cluster, or predates a restore or recovery (incarnation ID \
+         {found:016x}, expected {expected:016x})",
+        path.display()
+    )]
     WrongIncarnation {
         /// The segment.
         path: PathBuf,

@@ -21,7 +21,7 @@ const ZERO_CHUNK_BYTES: usize = 256 * 1024;
 pub(crate) struct SegmentHeader {
     /// The format version.
     pub format: u32,
-    /// The data directory's incarnation ID.
+    /// The data directory's incarnation ID, which changes with each cluster restore or recovery.
     pub incarnation: u64,
     /// The segment number. Segments are numbered without gaps.
     pub segment: u64,

@@ -143,7 +143,8 @@ impl PeerNetwork {
         }
     }
 
-    /// Sends one request to another node. A rejection, or a response from another incarnation, is an error.
+    /// Sends one request to another node. A rejection, or a response from another cluster incarnation (each restore or
+    /// recovery starts a new one), is an error.
     pub(crate) async fn call(
         &self,
         target: RaftTarget,

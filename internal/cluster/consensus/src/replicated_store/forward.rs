@@ -37,8 +37,8 @@ pub(super) async fn forward<R: Runtime>(
     command: Command,
     deadline: Instant,
 ) -> Result<Commit, ProposeError> {
-    // A leader-only command was computed from this node's view while it was the leader, and must not be applied after
-    // it has lost leadership.
+    // Never forward a leader-only command. It was computed from this node's view while it was the leader, and must not
+    // be applied after it has lost leadership.
     if command.is_leader_only() || inner.is_sole_voter() {
         return Err(ProposeError::NoLeader);
     }
@@ -180,8 +180,8 @@ pub(super) async fn receive<R: Runtime>(
             append(inner, &command, term, deadline, arrival).await
         }
         Leadership::Follower { leader: _ } => match inner.remote_leader() {
-            // A command whose actor is a node is accepted only from that node, so it is not forwarded again. The sender
-            // finds the next leader itself.
+            // A command from a daemon component is accepted only from the node that issued it, so it is not forwarded
+            // again. The sender finds the next leader itself.
             Some(leader) if request.hops < MAX_HOPS && !inner.forwarded_writes.actor_is_node(&command) => {
                 let proposal = ProposalRequest { hops: request.hops + 1, ..request };
                 match send(inner, &leader, proposal, deadline).await {

@@ -204,11 +204,12 @@ fn config(timing: &Timing) -> Config {
         // By default, the backoff grows to a second, and a returning node would wait that long for the entries that it
         // missed.
         backoff: "250ms 250ms 250ms".to_owned(),
-        // The self-check enables elections.
+        // The self-check enables elections once it has looked for signs that this node is a clone or was restored from
+        // a disk snapshot.
         enable_elect: false,
         // The leader must resend entries to a follower that was restored from a disk snapshot, or that follower never
-        // catches up. From feature level 7, the self-check gate excludes the follower from quorums until it has caught
-        // up. Below that level, the follower counts immediately.
+        // catches up. From feature level 7, the self-check's request filter (`Gate`) excludes the follower from quorums
+        // until it has caught up. Below that level, the follower counts immediately.
         allow_log_reversion: Some(true),
         ..Config::default()
     }

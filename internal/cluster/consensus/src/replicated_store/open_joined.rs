@@ -8,8 +8,9 @@ use crate::offline::read_state;
 use crate::options::Options;
 use crate::owner::OwnerError;
 
-/// Opens the store with the incarnation ID from the join record. On its first start, a daemon creates an empty store
-/// with a random incarnation ID. If the node has joined a cluster since, that store is removed.
+/// Opens the store with the incarnation ID from the join record (`node/join.json`). That ID changes with each cluster
+/// restore or recovery. On its first start, a daemon creates an empty store with a random incarnation ID. If the node
+/// has joined a cluster since, that store is removed.
 pub(super) async fn open_joined(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
     let options = Options { incarnation: Some(record.incarnation), ..options };
     match ReplicatedStore::open(options.clone()).await {

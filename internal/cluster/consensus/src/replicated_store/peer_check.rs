@@ -22,8 +22,8 @@ use rotation::PeerSelection;
 
 /// A machine that does not respond at a node's known address within this time is considered gone.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1200);
-/// The timeout for a query, which may include a probe. An unresponsive node delays another node's startup by this
-/// timeout, so a lease must last longer.
+/// The timeout for a query, during which the peer may probe this node's known address for another machine with the same
+/// identity. An unresponsive node delays another node's startup by this timeout, so a lease must last longer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of querying each node once.
@@ -37,7 +37,7 @@ pub(super) struct PeerCheckResults {
 }
 
 impl<R: Runtime> Inner<R> {
-    /// Returns this node's state, and its evidence about the node `subject`.
+    /// Returns this node's state, and its record of what the disk of node `subject` has contained (its evidence).
     pub(super) fn check_reply(&self, subject: NodeId) -> CheckReply {
         let view = self.machine.hub.view();
         let log = self.log.state();
@@ -102,8 +102,8 @@ impl<R: Runtime> Inner<R> {
         let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
         let all = members.chain(records).chain(self.gate.callers());
         let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
-        // A clone also queries its original, so that the original reports the clone in its status like the other nodes
-        // do.
+        // A clone also queries the machine that it was cloned from (the original), so that the original reports the
+        // clone in its status like the other nodes do.
         if let SelfCheck::Cloned { original: original_address } = self.gate.check() {
             all.insert((self.node_id, original_address));
         }
@@ -123,8 +123,8 @@ impl<R: Runtime> Inner<R> {
         found.is_ok_and(|found| found.first().is_some_and(|local| local.id != entry))
     }
 
-    /// Concurrently queries the selected nodes and probes this node's known address. The gate checks each response for
-    /// evidence of a restore.
+    /// Concurrently queries the selected nodes and probes this node's known address. The request filter (`Gate`) checks
+    /// each response for evidence of a restore.
     pub(super) async fn query_peers(&self, previous: &PeerCheckResults, selection: PeerSelection) -> PeerCheckResults {
         let local = self.gate.machine_info();
         let query =
@@ -150,7 +150,8 @@ impl<R: Runtime> Inner<R> {
                     results.original_address = Some(reply.original.clone()).filter(|original_address| !original_address.is_empty());
                     let local = self.gate.machine_info();
                     // Stop after the leader's response, so that a restart does not wait for an offline node. A restored
-                    // node needs all responses to compute its `Floor`, and a clone must report to all nodes.
+                    // node needs all responses to compute its `Floor` (the minimum term and log position at which it
+                    // may take part in Raft), and a clone must report to all nodes.
                     if reply.leads && !local.is_put_back && !local.is_copy {
                         queries.clear();
                     }

@@ -92,14 +92,16 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Checks that a request comes from its claimed sender, is addressed to this node, and has this cluster's
-    /// incarnation ID. The self-check gate must then admit the request.
+    /// incarnation ID, which changes with each restore or recovery. The request must then pass the `Gate`, which blocks
+    /// clones and nodes that were restored from a disk snapshot.
     async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Rejection> {
         let rejected = |code, message| Err(Rejection::new(code, message));
         if request.incarnation != self.incarnation {
             let found = request.incarnation;
             let expected = self.incarnation;
             let message = format!(
-                "the request is for incarnation {found:016x}, but this node belongs to incarnation {expected:016x}"
+                "the sender belongs to another cluster, or one of the two nodes predates a restore or recovery \
+                 (incarnation ID {found:016x}, expected {expected:016x})"
             );
             return rejected(RejectionCode::OtherIncarnation, message);
         }

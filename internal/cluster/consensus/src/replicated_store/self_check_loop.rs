@@ -58,7 +58,7 @@ pub(super) struct SelfCheckLoop<R: Runtime> {
 }
 
 impl<R: Runtime> SelfCheckLoop<R> {
-    /// Creates the loop. Opens the gate immediately if there is no node to query.
+    /// Creates the loop. Opens the gate (the filter for peer requests) immediately if there is no node to query.
     pub(super) async fn begin(
         store: ReplicatedStore<R>,
         file: SequenceFile,
@@ -85,7 +85,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
         let original = &self_check.stored.original;
         let has_peer =
             has_sequence_numbers(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
-        // A clone that was given its original's address is meant to replace the original.
+        // A clone that was given the address of the machine that it was cloned from (the original) is meant to replace
+        // that machine.
         if !original.is_empty() && *original != inner.address {
             self_check.set_result(SelfCheck::Cloned { original: original.clone() }).await;
         } else if !has_peer {
@@ -131,7 +132,8 @@ impl<R: Runtime> SelfCheckLoop<R> {
     async fn wait_for_next_pass(&self, check: &SelfCheck) {
         let inner = &self.store.inner;
         let is_checked = matches!(check, SelfCheck::Passed | SelfCheck::CaughtUp) && !inner.gate.is_unconfirmed();
-        // The rotation counts passes, so its countdown must finish before passes become infrequent.
+        // `Rotation` measures the delay until its next queries in passes, so keep the passes frequent until that delay
+        // is over.
         if let Some((written_at, _)) = &self.last_written
             && is_checked
             && self.rotation.is_due()
@@ -304,7 +306,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
                 && (rules::has_data(view, inner.node_id) || has_changed(old_view))
         };
         // In a single-node cluster, the store is reverted together with the disk, so sequence numbers would detect
-        // nothing. They are written only to keep a recorded address current.
+        // nothing. Such a node writes one only to update the address that is stored with it.
         let is_useful = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
         is_useful && self.last_written.as_ref().is_none_or(needs_renewal)
     }

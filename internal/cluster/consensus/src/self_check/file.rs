@@ -1,4 +1,7 @@
 //! Stores a node's latest sequence number and its self-check result in one small file.
+//!
+//! The sequence number is a counter that the node also writes to the cluster state. The self-check compares the two to
+//! detect a restore from a disk snapshot.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -16,7 +16,8 @@ use super::{SelfCheck, SelfCheckFinding};
 use crate::log::{LogId, LogState};
 use crate::transport::{Evidence, MachineInfo, PeerCall, Rejection, RejectionCode, SelfCheckHeader};
 
-/// How long a reported finding is kept. A machine repeats its report more often than this.
+/// How long a finding (another machine's report that it is a clone or was restored) is kept. A machine repeats its
+/// report more often than this.
 const FINDING_TTL: Duration = Duration::from_secs(30);
 
 /// A node's filter for incoming and outgoing peer requests.
@@ -118,7 +119,8 @@ impl Gate {
         self.state().is_unconfirmed
     }
 
-    /// Sets the floor. A learner that is marked as ahead stays marked, because its later responses are not checked.
+    /// Sets the floor: the minimum term and log position at which this restored node takes part in Raft. A learner that
+    /// is listed in `learners_ahead` stays listed, because its later responses are not checked.
     pub(crate) fn set_floor(&self, mut floor: Floor) {
         let mut state = self.state();
         floor.learners_ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.learners_ahead));
@@ -235,7 +237,8 @@ impl Gate {
             if sender.is_copy && !matches!(call, PeerCall::Check(_)) {
                 return exclude("the sender is a clone of another server");
             }
-            // A sender that has detected its own restore already restricts itself to its floor.
+            // Skip this check for a sender that has detected its own restore, because it already restricts itself to
+            // its floor.
             if counts_toward_quorum(call) && !sender.is_put_back && SequenceNumber::from(sender.mark).lacks(known) {
                 return exclude("the sender's disk lacks its node's latest sequence number");
             }

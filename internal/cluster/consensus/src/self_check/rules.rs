@@ -20,7 +20,7 @@ pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
     std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| log_order(*id))
 }
 
-/// Returns a node's committed sequence number.
+/// Returns a node's committed sequence number: the counter that it writes to its disk and then to the cluster state.
 pub(crate) fn known_sequence_number(view: &View, node: NodeId) -> SequenceNumber {
     view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
 }
@@ -60,7 +60,8 @@ pub(crate) fn is_restored(evidence: Evidence, sequence_number: SequenceNumber, t
 /// Returns whether `requester` is a clone, given that `other` responds at the node's known address and `known` is the
 /// node's committed sequence number.
 pub(crate) fn is_clone(requester: &MachineInfo, other: &MachineInfo, known: SequenceNumber) -> bool {
-    // A machine whose sequence number is higher than both has taken over, and the evaluating node has missed that.
+    // If the requester's sequence number is higher than both the committed one and that of `other`, the requester has
+    // replaced `other`, and the evaluating node has missed that.
     let has_taken_over = requester.mark.count > known.count.max(other.mark.count);
     // If the addresses are equal, it is the same machine, still reachable at its old address.
     other.address != requester.address && !other.is_copy && !has_taken_over

@@ -15,8 +15,8 @@ use super::{
 };
 
 impl SnapshotOpenError {
-    /// Returns whether the file is corrupt, so that an older snapshot may replace it. A file from another version or
-    /// incarnation is intact, and must not be skipped.
+    /// Returns whether the file is corrupt, so that an older snapshot may replace it. A file from another version,
+    /// another cluster or before a cluster restore is intact, and must not be skipped.
     fn is_corruption(&self) -> bool {
         match self {
             SnapshotOpenError::Io { .. } | SnapshotOpenError::Corrupt { .. } => true,

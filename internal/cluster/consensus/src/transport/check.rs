@@ -6,7 +6,8 @@ use prost::Message;
 
 use crate::log::{LogId, Membership};
 
-/// A [`SequenceNumber`] in a message or a file.
+/// A [`SequenceNumber`] in a message or a file. A node writes this counter to its disk and then to the cluster state,
+/// so a disk that lacks the committed number was restored from a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct EncodedSequenceNumber {
     #[prost(uint64, tag = "1")]

@@ -8,7 +8,8 @@ use prost::Message;
 pub enum RejectionCode {
     /// A code that this version does not recognize.
     Unknown = 0,
-    /// The nodes belong to different clusters, or to different incarnations of one cluster.
+    /// The nodes belong to different clusters, or to different incarnations of one cluster (before and after a restore
+    /// or recovery).
     OtherIncarnation = 1,
     /// The request is for another node.
     OtherNode = 2,
