@@ -1,8 +1,8 @@
 //! Rotates the cluster CA without downtime.
 //!
-//! An attacker with a copy of any node's disk can sign certificates with the CA key. Rotating the data key does not
-//! prevent that; only a new CA does. Nodes learn the new CA only from the cluster state, never from a certificate that
-//! a peer presents.
+//! An attacker with a copy of any node's disk can sign certificates with the CA key. Rotating the data key, which
+//! encrypts the CA key in the cluster state, does not prevent that; only a new CA does. Nodes learn the new CA only
+//! from the cluster state, never from a certificate that a peer presents.
 //!
 //! 1. [`Enrollment::trust_both`]: an operator requests a new CA. Nodes trust it alongside the old one, which keeps
 //!    signing.
@@ -183,8 +183,8 @@ impl Enrollment {
         Ok(transaction)
     }
 
-    /// Runs one pass of the leader's control loop: commits the next rotation step, fenced by the term. Does nothing on
-    /// a follower.
+    /// Runs one pass of the leader's control loop: commits the next rotation step, in a transaction that fails if the
+    /// leader's term has ended. Does nothing on a follower.
     ///
     /// # Errors
     /// Write errors.

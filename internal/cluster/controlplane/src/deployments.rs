@@ -1,8 +1,8 @@
 //! Applies, changes, rolls back and deletes deployments.
 //!
-//! The decisions are made by the scheduler's pure [`intent`] functions. Each call computes a transaction from a view,
-//! proposes it, and retries if the state changed in the meantime. Calls with a request ID are idempotent: a retry
-//! returns the original result, even if the deployment has been deleted by then.
+//! The decisions are made by the scheduler's pure [`intent`] functions. Each call computes a transaction from a view of
+//! the cluster state, proposes it, and retries if the state changed in the meantime. Calls with a request ID are
+//! idempotent: a retry returns the original result, even if the deployment has been deleted by then.
 
 use std::borrow::Cow;
 use std::sync::Arc;

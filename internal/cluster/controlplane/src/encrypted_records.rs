@@ -1,4 +1,5 @@
-//! Finds the encrypted values in records, and re-encrypts them with the newest data key.
+//! Finds the encrypted values in records, and re-encrypts them with the newest data key (the key that encrypts the
+//! secrets in the cluster state).
 //!
 //! Values are found only through [`jaco_types::EncryptedValues`], so that a key rotation cannot miss one.
 //!

@@ -1,7 +1,7 @@
 //! Decrypts values in the cluster state using this node's key.
 //!
-//! The cluster state holds one encrypted copy of each data key per node. A node decrypts its copies with a key that
-//! never leaves its disk, so the log, snapshots and backups alone reveal no secrets.
+//! The cluster state holds one encrypted copy of each data key (a key that encrypts secrets) per node. A node decrypts
+//! its copies with a key that never leaves its disk, so the log, snapshots and backups alone reveal no secrets.
 
 use jaco_identity::{
     Authority, Ciphertext, DataKey, DataKeyCopy, EncryptionContext, EncryptionPublicKey, EncryptionSecretKey, Keyring,

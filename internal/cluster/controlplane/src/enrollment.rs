@@ -49,7 +49,7 @@ pub struct JoinRequest {
 pub struct Joined {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// The cluster's current incarnation.
+    /// The cluster's incarnation ID, which changes with each restore or recovery.
     pub incarnation: u64,
     /// The PEM-encoded node certificate.
     pub certificate: String,
@@ -90,7 +90,8 @@ impl Enrollment {
         join.node.public_keys = vec![public_key];
         join.node.seal_key = join.encryption_key.to_string();
         join.node.joined_at_ms = self.clock.now_ms();
-        // Once the cluster reaches that feature level, the leader adds the names from the node's session.
+        // Drop the node's `public_names` below the feature level that stores them. Once the cluster reaches that level,
+        // the leader adds them from the node's heartbeat session.
         if self.store.view().cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
             join.node.public_names.clear();
         }

@@ -2,9 +2,9 @@
 //!
 //! The forwarding node has already authorized the request against its copy of the cluster state. That copy may be
 //! stale, and the node may be faulty or compromised, so the leader checks again. On its own behalf, a node may write
-//! only the state that it observes. Any other write requires an unrevoked operator identity with the necessary role.
-//! Joins and re-encryption with a new key have no identity, so they run on the leader and are never forwarded as
-//! writes.
+//! only its own records, such as its status (see `own_records`). Any other write requires an unrevoked operator
+//! identity with the necessary role. No operator identity authorizes a join or a re-encryption with a new key, so both
+//! run on the leader and are never forwarded as writes.
 //!
 //! Invariant: a command that skips authorization (see [`is_outdated`]) always fails when it is applied.
 
@@ -69,7 +69,8 @@ impl WriteAuthorizer for ClusterWrites {
     }
 }
 
-/// Returns whether a command's actor is a node and not a person. Only that node may send such a command.
+/// Returns whether a daemon component (`system`, `runtime` or `ingress`) issued the command, rather than an operator.
+/// Such a command is authorized as a write of the node that sent it, so only the node that issued it may send it.
 fn actor_is_node(command: &Command) -> bool {
     command.actor().is_node()
 }
@@ -89,7 +90,7 @@ fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), Write
         if author == Actor::System && is_legacy_key_renewal(view, &changes) {
             return Ok(());
         }
-        // Node actor names are reserved, so no operator token exists that could permit the write.
+        // The names of daemon components are reserved, so no operator token exists that could permit the write.
         if view.get::<Token>(actor).is_none() {
             return Err(WriteRejection::NotOwnedByNode { node: sender, record: describe(foreign_change) });
         }
@@ -114,8 +115,8 @@ fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), Write
     changes.iter().try_for_each(|change| authorize_content(view, &principal, change, &changes))
 }
 
-/// Returns whether the record is in the requester's scope, both before and after the change. A domain claim is exempt,
-/// because its ownership moves between the deployments that share the domain.
+/// Returns whether the record is in the requester's scope, both before and after the change. A domain ownership record
+/// (`Claim`) is exempt, because its ownership moves between the deployments that share the domain.
 fn is_in_scope(view: &View, principal: &Requester, change: &Change<'_>) -> bool {
     let before = change.kind.and_then(|kind| view.record(kind as u32, change.key)?.entity.as_ref());
     let is_accessible = |record: &Entity| {
@@ -159,7 +160,8 @@ fn authorize_content(
         return Err(WriteRejection::ForeignLogin(identity()));
     }
     let Some(revision) = revision_to_authorize(view, change, all_changes) else { return Ok(()) };
-    // The bind mount allowlist applies only if the nodes enforce it again before starting a container.
+    // Honor `allowed_binds` only if the revision sets `limited_binds`, which makes each node check its own allowlist
+    // before it creates a container. Otherwise, use an empty allowlist.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     authorize_host_access(&revision.spec, principal, &allowed).map(|_admitted| ()).map_err(WriteRejection::HostAccess)
 }

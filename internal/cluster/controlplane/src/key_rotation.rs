@@ -51,8 +51,8 @@ pub fn rotation_due(view: &View) -> bool {
 }
 
 /// Returns the next step of a rotation that is due or in progress. Once the rotation is complete, returns steps to
-/// encrypt any plaintext revisions from an older version. Returns `None` when nothing is left to do. The caller fences
-/// each step with the leader's term.
+/// encrypt any plaintext revisions from an older version. Returns `None` when nothing is left to do. The caller makes
+/// each step conditional on the leader's term.
 ///
 /// Pure, except for generating random keys and nonces.
 ///
@@ -134,8 +134,8 @@ impl Enrollment {
         &self.encryption
     }
 
-    /// Runs one pass of the leader's key rotation loop: commits the steps of [`plan_rotation`], each fenced by the
-    /// term. Does nothing on a follower.
+    /// Runs one pass of the leader's key rotation loop: commits the steps of [`plan_rotation`], each in a transaction
+    /// that fails if the leader's term has ended. Does nothing on a follower.
     ///
     /// # Errors
     /// Those of [`plan_rotation`], and write errors.

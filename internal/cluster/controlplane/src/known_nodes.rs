@@ -31,7 +31,8 @@ pub enum MembershipStatus {
     Removed,
     /// An unknown node, or a known node with a different key, with the reason. It may have just joined.
     Unknown(&'static str),
-    /// A node whose certificate belongs to another incarnation of the cluster.
+    /// A node whose certificate belongs to another incarnation of the cluster. Each restore or recovery starts a new
+    /// one.
     OtherIncarnation,
 }
 

@@ -1,4 +1,4 @@
-//! Implements the control plane on top of the replicated store: nodes, sessions, certificates, keys, deployments and
+//! Implements the control plane on top of the replicated store: nodes, heartbeats, certificates, keys, deployments and
 //! backups.
 
 mod backup;

@@ -3,7 +3,7 @@
 //! The loops share one session table, which records the nodes' heartbeats. Each loop is a thin wrapper around a pure
 //! decision function: [`LivenessPass`] marks unresponsive nodes and publishes node reports, [`MembershipPass`]
 //! reconciles Raft membership with the node records, and [`OperationsPass`] performs drains and removals. The loops run
-//! on every node, but act only on a leader that has a quorum. Each transaction is fenced by the term.
+//! on every node, but act only on a leader that has a quorum. Each transaction fails if the leader's term has ended.
 //!
 //! Invariants: an idle cluster writes nothing; only these loops change Raft membership, one change at a time.
 

@@ -1,4 +1,5 @@
-//! Runs the scheduler on the leader, reconciling desired replicas with deployments, nodes and observations.
+//! Runs the scheduler on the leader, reconciling desired replicas with deployments, nodes and the replica states that
+//! the nodes report.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +22,8 @@ const MAX_PASSES: u32 = 64;
 pub struct Scheduling {
     store: Arc<dyn Store>,
     counters: Arc<Counters>,
-    /// Provides leases and node capacities. With `None`, the scheduler plans without them.
+    /// Provides node capacities, and the leases that let nodes run exclusive replicas (which must never run twice).
+    /// With `None`, the scheduler plans without them.
     sessions: Option<SessionTable>,
 }
 
@@ -82,9 +84,9 @@ impl Scheduling {
 
     /// Commits one transaction of a plan computed from `view` and `facts`.
     ///
-    /// If the transaction takes an exclusive slot from a node, that node gets no lease until the transaction commits or
-    /// fails. If the node received a lease after planning, nothing is proposed and the next pass replans. A failed
-    /// precondition is not an error: the state has changed, and the next pass replans.
+    /// If the transaction takes an exclusive replica's lock record (its slot) from a node, that node gets no lease
+    /// until the transaction commits or fails. If the node received a lease after planning, nothing is proposed and the
+    /// next pass replans. A failed precondition is not an error: the state has changed, and the next pass replans.
     async fn commit(&self, view: &View, facts: &Facts, transaction: Transaction) -> Result<(), SchedulingError> {
         let slot_handovers = handovers(view, &transaction);
         if let (false, Some(sessions), Some(leases)) = (slot_handovers.is_empty(), &self.sessions, &facts.leases)

@@ -1,5 +1,5 @@
-//! Maintains a session between each node and the leader, over which the node sends heartbeats and receives leases. A
-//! lease is a time-limited permission to run exclusive replicas, which must never run twice.
+//! Maintains a session (a long-lived stream) between each node and the leader, over which the node sends heartbeats and
+//! receives leases. A lease is a time-limited permission to run exclusive replicas, which must never run twice.
 //!
 //! On the leader, a [`SessionTable`] serves the sessions. For the current term, it tracks each node's last heartbeat
 //! and last lease. On every node, including the leader, a [`SessionClient`] maintains one session with the leader.

@@ -46,7 +46,7 @@ impl PeerRouting {
     }
 }
 
-/// Returns the other nodes that may send requests to this node's containers. Without a mesh, there are none.
+/// Returns the other nodes that may send requests to this node's containers. Without a WireGuard mesh, there are none.
 fn routing_nodes(view: &View, local_node: NodeId) -> Vec<&Node> {
     if !view.cluster().is_some_and(|cluster| cluster.has_mesh()) {
         return Vec::new();

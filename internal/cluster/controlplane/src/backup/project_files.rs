@@ -1,4 +1,5 @@
-//! Backs up and restores the project files of active revisions. They are encrypted, because they may contain keys.
+//! Backs up and restores the project files (bind mounts with relative paths, which `jaco apply` uploads) of active
+//! revisions. They are encrypted, because they may contain keys.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -10,7 +11,7 @@ use jaco_types::{BlobId, Deployment, UserError};
 
 use crate::error::RestoreError;
 
-/// A chunk of a blob, stored in a backup as `blobs/<blob>/<offset>`.
+/// A chunk of a blob (a content-addressed file in the project store), stored in a backup as `blobs/<blob>/<offset>`.
 #[derive(Debug)]
 pub struct BlobChunk {
     blob: BlobId,

@@ -11,8 +11,8 @@ use jaco_types::{Deployment, DeploymentName, ReplicaDesired, ReplicaObserved, Ro
 /// The period before an update consists of up to five windows of this length.
 const HISTORY_WINDOW: Duration = Duration::from_mins(1);
 const MAX_WINDOWS: usize = 5;
-/// The final window before an update. If its error rate exceeds that of the whole history, it becomes the baseline,
-/// because failing containers keep running for a while after a fix is applied.
+/// The final window before an update. If its error rate exceeds that of the whole history, the update is compared with
+/// this window instead, because failing containers keep running for a while after a fix is applied.
 const RECENT_WINDOW: Duration = Duration::from_secs(10);
 /// How long a route is still reported after the last rollout of its deployment ends.
 const REPORT_PERIOD: Duration = Duration::from_mins(1);
@@ -94,7 +94,7 @@ struct Checkpoint {
 struct DeploymentUpdate {
     /// The responses in the period before the update.
     before: Counts,
-    /// The counts when the update started, or when its last gap ended.
+    /// The counts when the update started, or when its services last resumed serving (see [`RouteSample::is_in_gap`]).
     start: Counts,
     /// When reporting stops.
     report_until: Instant,

@@ -93,14 +93,14 @@ pub(crate) enum Step {
     /// Reading the state that a restore finds in the data directory.
     #[error("cannot read the existing cluster state")]
     ExistingState,
-    /// Computing the first records of the new incarnation.
-    #[error("cannot compute the initial state of the new cluster incarnation")]
+    /// Computing the first records of the restored or recovered cluster (the new incarnation).
+    #[error("cannot compute the initial state of the restored or recovered cluster")]
     PlanIncarnation,
     /// Preparing the directory in which a recovery builds the new incarnation.
-    #[error("cannot stage the new cluster incarnation")]
+    #[error("cannot prepare the staging directory for the recovered cluster")]
     StageIncarnation,
     /// Writing the records of the new incarnation to disk.
-    #[error("cannot write the state of the new cluster incarnation")]
+    #[error("cannot write the state of the restored or recovered cluster")]
     WriteIncarnation,
     #[error("cannot move the restored state into place")]
     InstallRestoredState,

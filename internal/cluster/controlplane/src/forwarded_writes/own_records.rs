@@ -10,11 +10,11 @@ use super::Change;
 
 /// Returns whether a node may make this change on its own behalf. A node may write:
 ///
-/// - its status, addresses, sequence numbers and volume states
-/// - its observations of replicas that are or were assigned to it
-/// - the image digest from a first pull
+/// - its status, its addresses, its sequence number (`NodeMark`) and the records of its volumes
+/// - its status reports (`ReplicaObserved`) for replicas that are or were assigned to it
+/// - the image digest that a service's first pull resolved (`LatePin`)
 /// - the termination of its sandboxes
-/// - the release of its exclusive slots (its permissions to run exclusive replicas)
+/// - the release of its exclusive slots (the lock records of replicas that must never run twice)
 pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let own_key = || change.key == sender.to_string();
     let Some(kind) = change.kind else { return false };
@@ -29,8 +29,8 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
         Kind::VolumeCopy => is_own_volume_copy(view, sender, change),
         Kind::Preview => is_own_preview_update(view, sender, change),
         Kind::Sandbox => stops_own_sandbox(view, sender, change),
-        // The leader does not check the image's age: the view's time stands still in an idle cluster, so the node uses
-        // its own clock.
+        // A node may delete a pushed image whose tag no revision uses. The leader does not check that the image has
+        // expired: the view's time stands still in an idle cluster, so the node uses its own clock.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
         }
@@ -152,7 +152,7 @@ fn may_write_address(view: &View, sender: NodeId, change: &Change<'_>, owner: Op
     change.is_new || owner.is_some_and(|owner| owner == sender || view.get::<Node>(&owner.to_string()).is_none())
 }
 
-/// A node must have exactly one mesh address, and a unique key.
+/// A node must have exactly one address in the WireGuard mesh, and a unique key.
 fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
     let mut other_peers = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
     view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
@@ -176,8 +176,8 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all_changes: &[Change<'_>]) -> 
     fixed.any(|fixed| fixed.subnet == subnet.cidr)
 }
 
-/// A node may never mark a copy as valid again, or set the owner of a named volume. Only the node knows the owners of
-/// its anonymous volumes and writable file mounts.
+/// A node may never mark an outdated copy of a volume as valid again, or assign a named volume to a replica. It may
+/// assign its anonymous volumes and writable file mounts, because only the node knows which replicas they belong to.
 fn is_own_volume_copy(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
@@ -201,9 +201,9 @@ fn is_own_volume_copy(view: &View, sender: NodeId, change: &Change<'_>) -> bool 
     }
 }
 
-/// Returns whether a claim covers a subnet that the node allocates or releases in the same command, and that no other
-/// node owns. If two nodes race for the same free range, the later command is authorized but fails when applied, so its
-/// sender sees a conflict.
+/// Returns whether an ownership record (`Claim`) covers a subnet that the node allocates or releases in the same
+/// command, and that no other node owns. If two nodes race for the same free range, the later command is authorized but
+/// fails when applied, so its sender sees a conflict.
 fn is_own_subnet_claim(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let matches_claim = |subnet: &Subnet| Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()) == change.key;
     if !change.is_new && view.list::<Subnet>().any(|subnet| subnet.node != sender && matches_claim(subnet)) {

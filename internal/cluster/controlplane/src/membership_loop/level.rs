@@ -1,8 +1,8 @@
 //! Raises the cluster's feature level (the version of its stored formats) to the highest one that every node supports.
 //! Performs no I/O.
 //!
-//! The level never decreases. A node that supports only a lower level cannot join or open a session, and its own store
-//! stops working.
+//! The level never decreases. A node that supports only a lower level cannot join or send heartbeats to the leader, and
+//! its own store stops working.
 
 use std::collections::BTreeMap;
 

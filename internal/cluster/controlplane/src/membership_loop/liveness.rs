@@ -1,5 +1,6 @@
-//! Marks unresponsive nodes as `unreachable` or `down`, evicts replicas from nodes that cannot serve, and writes the
-//! nodes' session reports to the cluster state.
+//! Marks unresponsive nodes as `unreachable` or `down`, and writes what the nodes report in their heartbeats to the
+//! cluster state. Also evicts replicas from nodes that send heartbeats, but cannot run containers or are unreachable
+//! over the WireGuard mesh.
 
 use std::sync::Arc;
 use std::time::Duration;

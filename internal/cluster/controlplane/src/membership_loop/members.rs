@@ -58,7 +58,8 @@ pub struct MembershipPass {
     store: Arc<dyn Store>,
     session_table: SessionTable,
     raft: Arc<dyn RaftMembership>,
-    /// Nodes that joined but never reported, and when this term started waiting for them, on the session table's clock.
+    /// Nodes that joined but never reported, and when this term started waiting for them, on the clock of the session
+    /// table, which records the heartbeats.
     awaited_since: BTreeMap<NodeId, Duration>,
     term: u64,
     /// The version of the upgrade record, and when this loop first saw it, on the session table's clock.

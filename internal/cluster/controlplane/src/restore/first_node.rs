@@ -15,7 +15,7 @@ use crate::encryption::Encryption;
 use crate::error::{InternalError, RestoreError, Step};
 use crate::signing::{NODE_CERTIFICATE_VALIDITY, sign_node};
 
-/// The first node of the new incarnation, and where its files are.
+/// The first node of the restored or recovered cluster (the new incarnation), and where its files are.
 pub(super) struct FirstNode<'a> {
     pub(super) directory: &'a NodeDirectory,
     /// The node's key: a new one for a restore, the current one for a recovery.

@@ -27,7 +27,8 @@ pub struct Restore<'a> {
     pub node: Node,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas may start.
+    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas (which must
+    /// never run twice) may start.
     pub old_nodes_are_off: bool,
     /// The repository that the backup was read from.
     pub repository: Option<SourceRepository>,
@@ -43,7 +44,8 @@ impl Restore<'_> {
         self.run_with_images(backup, |_| Ok(()))
     }
 
-    /// Like [`Restore::run`], for a backup set. `add_images` populates the image store in the staging directory.
+    /// Like [`Restore::run`], for a backup set (a directory that `jaco backup export --dir` wrote). `add_images`
+    /// populates the image store in the staging directory.
     ///
     /// # Errors
     /// Those of [`Restore::run`] and `add_images`.

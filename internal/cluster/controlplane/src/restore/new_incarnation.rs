@@ -89,11 +89,11 @@ fn plan_error(reason: impl std::fmt::Display) -> InternalError {
 
 /// Returns the initial state of the new incarnation.
 ///
-/// Only `new.node` remains. Every other node gets a tombstone and loses its status, operations, subnets and
-/// observations, so that the scheduler reschedules its replicas. Join tokens are deleted. Exclusive replicas of other
-/// nodes stay blocked, or are released if the old nodes are off. The cluster gets a new data key, with copies only for
-/// the remaining node and the recovery key. `keys` holds the old data keys, and `encryption` belongs to the remaining
-/// node.
+/// Only `new.node` remains. Every other node gets a tombstone (the record of a removed node), and loses its status,
+/// drain or removal request, subnets and replica status reports (observations), so that the scheduler reschedules its
+/// replicas. Join tokens are deleted. Exclusive replicas, which must never run twice, stay blocked unless
+/// `new.old_nodes_are_off` is set. The cluster gets a new data key, with copies only for the remaining node and the
+/// recovery key. `keys` holds the old data keys, and `encryption` belongs to the remaining node.
 ///
 /// # Errors
 /// `cluster_uninitialized` if the state has no cluster; `plan_error` if a data key is missing from `keys`.
@@ -191,7 +191,8 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     let mut transaction = Transaction::new(Actor::System);
     let mut feature_level = cluster.feature_level;
     for copy in missing_volume_records(view, new) {
-        // The only node would raise the level later anyway, but its scheduler could place the replica before that.
+        // Raise the feature level to the one that has volume records. The only node would raise it later anyway, but
+        // its scheduler could place the replica before that.
         feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
         transaction.put(copy);
     }
@@ -205,8 +206,9 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<NodeStatus>(&mut transaction, view, |record| record.id != local_node);
     delete_all::<jaco_types::HostPaths>(&mut transaction, view, |_| true);
     delete_all::<jaco_types::Upgrade>(&mut transaction, view, |_| true);
-    // The new data directory has no sequence number. Reset the recorded one, or the node would appear to be restored
-    // from a snapshot. Data already flagged as outdated stays flagged.
+    // The new data directory has no sequence number (the counter that reveals a restore from a disk snapshot). Reset
+    // the recorded one, or the node would appear to be restored from a snapshot. Data that awaits
+    // `jaco node accept-data` keeps waiting.
     let record = view.get::<NodeMark>(&local_node.to_string());
     let data_waits = new.origin == Origin::NodeWithOldData || record.is_some_and(|record| record.data_waits);
     if cluster.has_sequence_numbers() && (record.is_some() || data_waits) {
@@ -222,7 +224,8 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<Subnet>(&mut transaction, view, |record| record.node != local_node);
     fence_exclusive_slots(&mut transaction, view, new);
     pause_backups(&mut transaction, view, new, keys)?;
-    // Firing alerts belong to the old cluster, which may still have those problems.
+    // After a restore from a backup, delete the firing alerts. They belong to the old cluster, which may still have
+    // those problems.
     delete_all::<jaco_types::AlertState>(&mut transaction, view, |_| new.origin == Origin::Backup);
     transaction.put(new.node.clone());
     // The node reports `ready` itself.
@@ -291,7 +294,8 @@ fn pause_backups(
         settings.node = repository.is_directory.then(|| new.node.hostname.clone());
         settings.secrets = keys.encrypt_text::<BackupSettings>(CLUSTER_KEY, &repository.secrets).map_err(plan_error)?;
         let awaited = BTreeSet::from_iter(copies_to_await(view, &repository.volumes).into_iter().map(Stored::key));
-        // Copies that still await an earlier restore must not compete with newer data.
+        // Mark exactly these volume copies as awaiting a restore. A copy that is still marked from an earlier restore
+        // loses the mark, so that it does not compete with newer data.
         for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() != awaited.contains(&copy.key())) {
             let state = if copy.awaits_restore() { CopyState::Valid } else { CopyState::AwaitsRestore };
             transaction.put(VolumeCopy { state, ..copy.clone() });
@@ -344,8 +348,8 @@ fn fence_exclusive_slots(transaction: &mut Transaction, view: &View, new: &NewIn
     }
     for record in view.list::<ReplicaDesired>().filter(|record| is_exclusive(view, record)) {
         let key = record.id.as_str();
-        // The runtime would start a replica that is assigned to this node. Deleting the record makes the scheduler
-        // place the replica again, and the scheduler waits for the slot.
+        // jacod would start a replica that is assigned to this node. Deleting the record makes the scheduler place the
+        // replica again, and the scheduler waits until the replica's lock record (its slot) is released.
         if record.node == local_node {
             transaction.delete::<ReplicaDesired>(key);
         }

@@ -28,7 +28,8 @@ pub struct Recovery<'a> {
     pub feature_level: u32,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas may start.
+    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas (which must
+    /// never run twice) may start.
     pub old_nodes_are_off: bool,
 }
 

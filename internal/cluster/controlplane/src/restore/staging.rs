@@ -3,8 +3,8 @@
 //! The new state is built next to the old one, and a single rename is the commit point. If the process dies after that,
 //! the next start completes the replacement. All functions block.
 //!
-//! `new-life.part` is an unfinished state and is ignored. `new-life` is committed: its parts are moved into place, and
-//! the old ones are deleted or kept under `before-recover-<n>`.
+//! `new-life.part` is an unfinished state and is ignored. `new-life` is committed: its subdirectories are moved into
+//! place, and the old ones are deleted or kept under `before-recover-<n>`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -103,7 +103,7 @@ impl<'a> Staging<'a> {
         for part in STATE_DIRS {
             let new = committed.join(part);
             let target = data_dir.join(part);
-            // A missing part was moved before the process died.
+            // A missing subdirectory was moved before the process died.
             if !new.try_exists()? {
                 continue;
             }

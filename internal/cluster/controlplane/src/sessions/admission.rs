@@ -1,4 +1,4 @@
-//! Decides whether the leader accepts a node's session. Performs no I/O.
+//! Decides whether the leader accepts a node's session (its heartbeat stream). Performs no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;
@@ -16,10 +16,11 @@ pub(super) fn rejection_for(
         let text = "a node can open a session only for itself";
         return Some(reject(ErrorCode::PermissionDenied, text.to_owned()));
     }
-    // Checked before the tombstone: a cluster restored from a backup has tombstones for nodes that still belong to the
-    // original cluster.
+    // Check the incarnation ID, which changes with each restore or recovery, before the record of the node's removal
+    // (its tombstone). A cluster restored from a backup has tombstones for nodes that still belong to the original
+    // cluster.
     if hello.incarnation != cluster.incarnation {
-        let text = "this node belongs to an older incarnation of the cluster and must rejoin";
+        let text = "this node predates a restore or recovery of the cluster and must rejoin";
         return Some(reject(ErrorCode::ClusterIncarnationMismatch, text.to_owned()));
     }
     let key = node.to_string();
@@ -28,7 +29,8 @@ pub(super) fn rejection_for(
         let incarnation = cluster.incarnation;
         return Some(v1::SessionRefused { term, incarnation, ..reject(ErrorCode::NodeRemoved, text.to_owned()) });
     }
-    // The node no longer receives log entries, so it must not count as schedulable.
+    // Reject a node that applied changes which the only voter has since lost. It no longer receives log entries, so it
+    // must not count as schedulable.
     if view.get::<NodeMark>(&key).is_some_and(|record| record.is_ahead) {
         let hostname = view.get::<Node>(&key).map_or("this node", |node| node.hostname.as_str());
         return Some(reject(ErrorCode::Conflict, NodeMark::excluded_message(hostname)));

@@ -1,12 +1,12 @@
-//! Provides the clock used to measure leases.
+//! Provides the clock used to measure leases, which are time-limited permissions to run exclusive replicas.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jaco_state::Clock;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time since boot, including suspend. All processes on the machine read the same value, so the guard process, which
-/// stops exclusive replicas, can use a lease's expiry without conversion.
+/// Time since boot, including suspend. All processes on the machine read the same value, so the watchdog process that
+/// stops exclusive replicas (the guard) can use a lease's expiry without conversion.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 

@@ -1,4 +1,5 @@
-//! Confirms heartbeats in batches, with one quorum read for all heartbeats that are pending when it starts.
+//! Confirms with a quorum that this node is still the leader, before it responds to heartbeats. One quorum read covers
+//! all heartbeats that are pending when it starts.
 
 use std::convert::Infallible;
 use std::time::Duration;

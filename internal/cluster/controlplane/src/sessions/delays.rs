@@ -1,4 +1,5 @@
-//! Computes the delays before a node's next heartbeat and next session. Performs no I/O.
+//! Computes the delays before a node's next heartbeat and before it reconnects its heartbeat stream (session). Performs
+//! no I/O.
 
 use std::time::Duration;
 

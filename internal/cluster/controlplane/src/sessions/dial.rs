@@ -1,4 +1,4 @@
-//! Opens sessions with other nodes.
+//! Opens the heartbeat stream (session) to the leader, or to another node that can name the leader.
 
 use std::pin::Pin;
 

@@ -1,5 +1,5 @@
-//! Maintains this node's session with the leader: sends heartbeats and receives leases, which are time-limited
-//! permissions to run exclusive replicas.
+//! Maintains this node's session (a long-lived stream) with the leader: sends heartbeats and receives leases, which are
+//! time-limited permissions to run exclusive replicas.
 //!
 //! Invariant: this node considers itself removed only when a leader with a quorum reports the removal in a session.
 //! That leader must be in this node's cluster incarnation, which changes with each restore or recovery. Any other node
@@ -42,7 +42,7 @@ pub struct Lease {
 /// What a node reports about itself at the start of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionIdentity {
-    /// The incarnation of the node's data directory.
+    /// The incarnation ID of the node's data directory.
     pub incarnation: u64,
     /// The daemon's version.
     pub version: String,
@@ -54,7 +54,7 @@ pub struct SessionIdentity {
     pub grpc_address: String,
     /// `host:port` of the cluster port.
     pub cluster_address: String,
-    /// Additional names and addresses that clients connect to.
+    /// Additional names and addresses that clients connect to (`public_names`).
     pub public_names: Vec<PublicName>,
     /// CPU capacity in nanocores, or 0 if unknown.
     pub nano_cpus: u64,

@@ -1,4 +1,5 @@
-//! Plans the updates that make a node's records match its session report. Performs no I/O.
+//! Plans the updates that make a node's records match what it reports to the leader in its session (heartbeat stream).
+//! Performs no I/O.
 //!
 //! The report contains the node's addresses, names, allowed bind mounts and version, and shows whether its clock is
 //! skewed or its disk is full or stalled.
@@ -77,8 +78,8 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     (!transaction.writes.is_empty()).then_some(transaction)
 }
 
-/// Returns the public names for a node's record. They are updated only at a feature level where no node would drop them
-/// when writing the record.
+/// Returns the `public_names` (extra names in the node certificate) for a node's record. They are updated only at a
+/// feature level where no node would drop them when writing the record.
 fn public_names(view: &View, node: &Node, hello: &v1::SessionHello) -> Vec<PublicName> {
     if view.cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
         return node.public_names.clone();
@@ -115,7 +116,7 @@ fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
     all.filter(|(_, amount)| *amount > 0 && view.cluster().is_some_and(|cluster| cluster.has_rollouts())).collect()
 }
 
-/// How a condition in a node's status details changes.
+/// How a condition, an entry in [`NodeStatus::details`], changes.
 enum ConditionChange {
     Keep,
     Set(String),

@@ -1,4 +1,4 @@
-//! Serves all nodes' sessions on the leader, and tracks what each node reported and when.
+//! Serves all nodes' sessions (heartbeat streams) on the leader, and tracks what each node reported and when.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -44,7 +44,8 @@ pub struct SessionTableOptions {
     pub predecessor: Arc<dyn Predecessor>,
     /// This node.
     pub local_node: NodeId,
-    /// The clock for leases; [`super::BootClock`] outside tests.
+    /// The clock for leases, the time-limited permissions to run exclusive replicas; [`super::BootClock`] outside
+    /// tests.
     pub clock: Arc<dyn Clock>,
     /// Lease durations.
     pub lease_terms: LeaseTerms,
@@ -80,7 +81,7 @@ pub(super) struct State {
     reports: BTreeMap<NodeId, NodeReport>,
     pub(super) leased_at: BTreeMap<NodeId, Duration>,
     pub(super) pending: Vec<PendingHeartbeat>,
-    /// Exclusive slots that are being taken from nodes; see [`super::lease_holdback`].
+    /// The slots (lock records) of exclusive replicas that are being taken from nodes; see [`super::lease_holdback`].
     pub(super) withheld: Vec<Handover>,
     /// Number of open sessions of each node.
     sessions: BTreeMap<NodeId, usize>,
