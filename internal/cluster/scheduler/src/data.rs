@@ -3,6 +3,9 @@
 //! Volumes stay on their node when a service is stopped or deleted. The service's next replicas must be placed there,
 //! because they would start with empty volumes on any other node. A volume name refers to a separate volume on each
 //! node, so two replicas may have their data on different nodes.
+//!
+//! Each node's volume is a *copy*, described by a `VolumeCopy` record. The replicas that write to a copy are its
+//! *writers*. A copy is *valid* until it is *abandoned* for another copy or an empty volume, which makes it *outdated*.
 
 pub(crate) mod anonymous;
 pub(crate) mod awaited;

@@ -1,4 +1,4 @@
-//! Defines the errors for rejected requests, with one enum per subject.
+//! Defines the errors for rejected requests, with one enum per topic.
 //!
 //! Each variant carries the details, and its `Display` text is the message that the user sees. The `From`
 //! implementation next to each enum adds the error code and details. Functions that other crates call return

@@ -1,8 +1,8 @@
 //! Turns user requests into transactions.
 //!
-//! Each function reads one view, and either fails with a [`jaco_types::UserError`] or returns all writes of the
-//! operation in one transaction. An error that is based on the cluster state is reliable only if the view was
-//! linearizable.
+//! Each function reads one view of the cluster state, and either fails with a [`jaco_types::UserError`] or returns all
+//! writes of the operation in one transaction. An error that is based on the cluster state is reliable only if the view
+//! was linearizable.
 //!
 //! The transaction checks everything that the decision relied on, so the store rejects one of two conflicting
 //! concurrent operations. The caller must then recompute the operation from a view that has reached the index of the

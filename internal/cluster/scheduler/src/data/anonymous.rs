@@ -1,8 +1,8 @@
-//! Binds replicas to the nodes that store their anonymous volumes and modified project files, and detects when a
-//! replica was rescheduled without them. Does no I/O.
+//! Binds replicas to the nodes that store their anonymous volumes and modified project files (bind mounts with relative
+//! paths), and detects when a replica was rescheduled without them. Does no I/O.
 //!
-//! The nodes write the `VolumeCopy` records of this data. A copy binds its replica as long as it has a writer and is
-//! not known to be empty.
+//! The nodes write the `VolumeCopy` records of this data. Each describes one node's copy. A copy binds its replica to
+//! that node as long as the record lists a writing replica (a writer) and the copy is not known to be empty.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +33,8 @@ pub(crate) fn write_same_file(first: &ServiceSpec, other: &ServiceSpec) -> bool 
     written.any(|own| other.container.project_mounts().any(|mount| !mount.read_only && mount.source == own.source))
 }
 
-/// Deletes the placeholder records that `volume start-empty` left for files that a service no longer mounts. If the
-/// service were added again, it would mistake a placeholder for its own file and not inherit what was written under
+/// Deletes the empty records that `jaco volume start-empty` left for files that a service no longer mounts. If the
+/// service were added again, it would mistake such a record for its own file and not inherit what was written under
 /// another service name in the meantime.
 pub(crate) fn delete_unused_file_records(view: &View, spec: &DeploymentSpec) -> Vec<Change> {
     let is_unused = |copy: &&VolumeCopy| {

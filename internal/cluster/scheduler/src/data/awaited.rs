@@ -1,9 +1,10 @@
 //! Finds the volume copies that must be restored before their services start, after a cluster was restored from a
 //! backup repository. Does no I/O.
 //!
-//! The cluster restore marks these copies with [`CopyState::AwaitsRestore`]. An indexed replica then waits for its own
-//! copy, like any other replica. A global service had one copy per host, and the new hosts may have different names. It
-//! therefore waits on each node that has not inherited a copy, until no marked copy is left.
+//! The cluster restore marks these copies with [`CopyState::AwaitsRestore`]. A replica of a non-global service (an
+//! indexed replica) then waits for its own copy, like any other replica. A global service had one copy per host, and
+//! the new hosts may have different names. It therefore waits on each node that has not received the restored copy of
+//! an old host, until no marked copy is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ pub fn copies_to_await<'v>(view: &'v View, backed_up: &BTreeSet<String>) -> Vec<
     };
     let is_needed = |copy: &&VolumeCopy| {
         let Some(spec) = view.active_spec(dependent_deployment(view, copy)) else { return false };
-        // A network share outlives the cluster.
+        // Skip a network share, because it outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.is_self_contained_volume(key)) {
             return false;
         }
@@ -80,8 +81,8 @@ pub fn replacement_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCop
     }
 }
 
-/// Whether a node has a copy that replaces this one. A record without a generation is only the node's report of an
-/// unfinished restore.
+/// Whether a node has a copy that replaces this one. A copy that was never selected as valid does not count, because
+/// its record is only the node's report of an unfinished restore.
 pub fn has_replacement(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
     let replacement = replacement_on(view, lost, node);
     view.on_node::<VolumeCopy>(node)

@@ -1,5 +1,8 @@
 //! Finds the nodes that store each replica's data, and the reason why the replica must wait if no single node has all
 //! of it. Does no I/O.
+//!
+//! A *copy* is one node's instance of a volume or host path, and its *writers* are the replicas that write to it. See
+//! [`crate::data`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,8 +87,8 @@ fn current_writers(
 /// Finds the data that binds each replica of a service to a node, by replica index. `existing` lists the service's
 /// desired replicas.
 ///
-/// Recorded data binds a replica until an operator or `reschedule: always` abandons it. A socket does not bind a
-/// replica to a node that the manifest excludes or that is leaving the cluster.
+/// Data with a [`VolumeCopy`] record binds a replica until an operator or `reschedule: always` abandons it. A
+/// bind-mounted socket binds a replica too, except to a node that the manifest excludes or that is leaving the cluster.
 pub(crate) fn replica_data(
     view: &View,
     (spec, name, service): (&DeploymentSpec, &ServiceName, &ServiceSpec),
@@ -112,8 +115,8 @@ pub(crate) fn replica_data(
     data_mounts(spec, service).for_each(|mount| binding.add_outdated_copies(&mount));
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
-        // A pinned service has one replica per host. If a host stores the data of several replicas, only the first
-        // returns to it. A replica that is being removed does not block another replica from using its host.
+        // A service with `hosts` has one replica per host. If a host stores the data of several replicas, only the
+        // first returns to it. A replica that is being removed does not block another replica from using its host.
         let wanted =
             existing.iter().filter(|record| record.index.number().is_some_and(|number| number < service.replicas));
         let taken: BTreeMap<NodeId, &ReplicaIndex> = wanted.map(|record| (record.node, &record.index)).collect();
@@ -204,7 +207,7 @@ impl Binding<'_> {
 
     fn add_location(&mut self, mount: &DataMount<'_>, index: u32, DataLocation { node, ownership }: DataLocation) {
         let awaited = mount.tracked.filter(|data| self.waits_for(node) || self.awaits_restore(*data, index, node));
-        // Below feature level 7, an existing copy cannot be abandoned.
+        // Below feature level 7, an existing copy cannot be abandoned, so it does not count as the replica's own.
         let is_own =
             mount.is_written && matches!(ownership, Ownership::Own | Ownership::Former) && self.view.records_volumes();
         let own = if is_own { awaited } else { None };
@@ -246,11 +249,12 @@ impl Binding<'_> {
         self.bind(index, copy.node, true);
     }
 
-    /// Binds a replica that is already writing to its current node, even if [`super::DataNodes`] lists another node.
-    /// Feature level 1 stores no data nodes.
+    /// Binds a replica to its current node if it already writes data there, even if [`super::DataNodes`] lists another
+    /// node. Feature level 1 stores no such list.
     fn add_current_writer(&mut self, index: u32, node: NodeId) {
         let Binding { view, spec, service, .. } = *self;
-        // The replica was placed while a volume move was being committed, and its node does not start it.
+        // Do not bind a replica that is on an outdated copy. It was placed while a volume move was being committed, and
+        // its node does not start it.
         let mut recorded = data_mounts(spec, service).filter_map(|mount| mount.tracked);
         let is_on_superseded_copy =
             recorded.any(|data| view.is_superseded(&data.name(view, spec, (self.name, index), node), node));
@@ -284,14 +288,15 @@ impl Binding<'_> {
         );
         for index in 0..self.service.replicas {
             let own = Vec::from_iter(copies.iter().filter(|copy| volume.is_copy(view, spec, (name, index), copy)));
-            // Unassigned copies become outdated in the pass that abandons the valid copy.
+            // If the valid copy is being abandoned, treat the copies that belong to no replica as outdated, because
+            // this pass marks them as such.
             let is_abandoned =
                 self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());
             let outdated = Vec::from_iter(
                 own.into_iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy))),
             );
             let Some(first) = outdated.first() else { continue };
-            // A pinned service has one replica per host.
+            // A service with `hosts` has one replica per host.
             let has_other_replica = |node: &NodeId| {
                 let mut others = self.data.iter().filter(|(other, _)| **other != index);
                 matches!(self.service.placement, Placement::Hosts(_))

@@ -20,7 +20,8 @@ pub(crate) type IndexedReplica<'a> = (&'a ServiceName, u32);
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TrackedData<'a> {
     Volume(&'a VolumeName),
-    /// A volume whose name contains placeholders, and which therefore expands to one volume per replica or per node.
+    /// A volume whose name contains placeholders such as `{{ .Replica.Index }}`, and which therefore expands to one
+    /// volume per replica or per node.
     PerReplica(&'a VolumeName),
     /// A host path, which may contain placeholders. Like an external volume, it may be a network share, so its copies
     /// never become outdated.
@@ -100,7 +101,7 @@ impl TrackedData<'_> {
         }
     }
 
-    /// See [`DeploymentSpec::is_self_contained`].
+    /// See [`DeploymentSpec::is_self_contained_volume`].
     pub(crate) fn is_self_contained(self, spec: &DeploymentSpec) -> bool {
         matches!(self, TrackedData::Volume(key) | TrackedData::PerReplica(key) if spec.is_self_contained_volume(key))
     }
@@ -109,7 +110,7 @@ impl TrackedData<'_> {
 /// A volume or a host path that a service mounts.
 #[derive(Debug, Clone)]
 pub(crate) struct DataMount<'a> {
-    /// The key of the mount's common entry in [`super::DataNodes`].
+    /// The key of the mount's entry in [`super::DataNodes`] that all services share (the common entry).
     pub(crate) key: String,
     pub(crate) is_written: bool,
     /// `None` for a socket or a system path, which stores no data.
@@ -163,8 +164,8 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
     data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
 }
 
-/// Returns the record that a copy's writers would use on another node, if the volume name contains the hostname and
-/// therefore differs there.
+/// Returns the record that the replicas which write to a copy (its writers) would use on another node, if the volume
+/// name contains the hostname and therefore differs there.
 pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let via_writer = |writer: &Writer| {
         let spec = view.active_spec(&writer.deployment)?;

@@ -14,7 +14,8 @@ use jaco_types::{DeploymentSpec, NodeId, RevisionCounter, ServiceName, VolumeCop
 use super::data_mounts::DataMount;
 
 /// Nodes, keyed by the [`store_key`] of a volume or host path and then by replica index. Each writing service has its
-/// own entry. A common entry serves readers, new services and renamed services.
+/// own entry. There is also one common entry per volume or host path, which is used by services that only read it, new
+/// services and renamed services.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
 /// Returns the key of a service's own entry. `key` identifies the volume or host path.

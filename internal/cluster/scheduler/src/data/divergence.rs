@@ -1,4 +1,5 @@
-//! Builds the record for a diverged copy: an abandoned volume copy with writes that no other copy has. Does no I/O.
+//! Builds the record for a diverged copy: one node's copy of a volume that was replaced, but contains writes that no
+//! other copy has. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};

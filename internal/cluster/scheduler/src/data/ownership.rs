@@ -1,13 +1,14 @@
-//! Determines which deployment owns a volume copy for backups and restores. Does no I/O.
+//! Determines which deployment owns a volume copy (a volume on one node) for backups and restores. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 
-/// Returns the deployment that owns a copy: the first writer that may mount it, or else the deployment that created it.
+/// Returns the deployment that owns a copy: the first deployment that is recorded as writing to it (a writer) and may
+/// mount it, or else the deployment that created it.
 ///
 /// A replica becomes a writer when it is placed, even if its node then denies it access to another deployment's volume.
-/// The record may therefore name a rejected preview as the creator. Because backups skip previews, a preview owns a
-/// copy only if the record names no other deployment.
+/// The record may therefore name a preview (a temporary copy of a deployment) that was denied access as the creator.
+/// Because backups skip previews, a preview owns a copy only if the record names no other deployment.
 pub fn owning_deployment<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     let creator = &copy.deployment;
     let may_mount = |name: &&DeploymentName| {
@@ -27,8 +28,8 @@ pub fn dependent_deployment<'c>(view: &View, copy: &'c VolumeCopy) -> &'c Deploy
     sole_claimant(view, copy).unwrap_or_else(|| owning_deployment(view, copy))
 }
 
-/// Returns the only deployment that claims a named volume, if the record names a different creator. Never returns a
-/// preview.
+/// Returns the only deployment that writes to a named volume and declares it as its own (the claimant), if the record
+/// names a different creator. Never returns a preview.
 ///
 /// Either the volume was removed and recreated for the claimant, or the node denies the claimant access to the old
 /// volume. The record is the same in both cases.

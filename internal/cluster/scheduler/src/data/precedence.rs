@@ -1,7 +1,7 @@
 //! Chooses, for each replica of a service, the node that stores its copy of a volume or host path. Does no I/O.
 //!
 //! The candidates for a replica index are:
-//! 1. the copies that have a writer with that index;
+//! 1. the copies whose record lists a writing replica (a writer) with that index;
 //! 2. the [fallback nodes](super::data_nodes) of data without records;
 //! 3. only if no index has either of these: the copies [without a writer](without_owner);
 //! 4. for a host path: the nodes on which other deployments write to an overlapping path.
@@ -125,7 +125,8 @@ fn writer_candidates(view: &View, spec: &DeploymentSpec, name: &ServiceName, mou
         let is_of_replica =
             |data: TrackedData<'_>| !data.has_placeholders() || data.is_copy(view, spec, (name, writer.number), copy);
         let is_foreign_path = mount.path().is_some() && ownership == Ownership::OtherDeployment;
-        // A host path may move from another deployment together with its service. A reader follows only the current
+        // A service that writes to a host path inherits the node of another deployment's record, because the service
+        // may have moved from that deployment. A service that only reads the path is placed only with the current
         // writers.
         let inherits_path = || {
             mount.is_written
@@ -159,8 +160,8 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     let is_global_user = |service: &ServiceSpec| {
         service.placement == Placement::Global && data_mounts(spec, service).any(|other| other.key == mount.key)
     };
-    // A node also records paths that its containers only read, and the volumes of different replicas are not
-    // alternatives to each other.
+    // Consider only a writable mount of a volume without placeholders. A node also records paths that its containers
+    // only read, and the volumes of different replicas are not alternatives to each other.
     if !mount.is_written
         || !mount.is_plain_volume()
         || copies.iter().any(|copy| !copy.writers.is_empty())

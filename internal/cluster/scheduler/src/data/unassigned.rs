@@ -11,7 +11,7 @@ use super::missing::node_name;
 /// Returns the deployment status warning for the first unassigned copy. Either that copy or the one in use may have the
 /// right data, so running replicas are left alone.
 pub fn unassigned_copy_warning(view: &View, spec: &DeploymentSpec) -> Option<String> {
-    // These services leave copies on many nodes by design.
+    // Ignore global services and those with `reschedule: always`, which leave copies on many nodes by design.
     let uses_many_nodes = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
     let self_contained = spec.volumes.keys().filter(|key| spec.is_self_contained_volume(key));

@@ -1,4 +1,7 @@
 //! Records which replicas write to each copy of a deployment's volumes and host paths, after each pass. Does no I/O.
+//!
+//! A *copy* is one node's instance of a volume or host path, and its *writers* are the replicas that write to it. See
+//! [`crate::data`].
 
 use std::collections::BTreeMap;
 
@@ -49,7 +52,8 @@ pub(crate) fn record_writers(
                 editor.add_writer((name, service), index, node);
             }
         }
-        // Jobs have no entries of their own, and older versions kept none for renamed services.
+        // Assign the entry that all services share to the first service, preferring one that is not a job. Jobs have no
+        // entries of their own, and older versions kept none for renamed services.
         let first = services.iter().min_by_key(|(_, service)| service.job.is_some());
         let mut common = nodes.remove(&key).unwrap_or_default();
         // The first replica must still find the only copy if another replica became a writer before it.
@@ -131,7 +135,8 @@ impl CopyEditor<'_> {
         for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
             self.remove_writer(service, index, other, is_successor);
         }
-        // If the target copy was unassigned, `remove_writer` has just marked it as outdated along with the replica's old copy.
+        // If the target copy belonged to no replica, `remove_writer` has just marked it as outdated along with the
+        // replica's old copy.
         if self.copies.get(&node).is_some_and(|copy| copy.is_superseded()) {
             return;
         }

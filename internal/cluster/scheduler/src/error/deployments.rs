@@ -81,7 +81,7 @@ pub(crate) enum ServiceError {
     )]
     TooFewHosts { service: ServiceName, replicas: u32, hosts: usize },
     #[error(
-        "service {0} uses a placeholder that lists all its replicas, so it can have at most {max} replicas",
+        "service {0} uses `.Replica.Peers`, so it can have at most {max} replicas",
         max = Templates::MAX_PEERS
     )]
     TooManyPeers(ServiceName),

@@ -1,4 +1,5 @@
-//! Defines the errors for a requester that may not deploy containers with host access or run commands in them.
+//! Defines the errors for a requester that may not deploy containers with host access (settings that give a container
+//! access to its node) or run commands in them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Defines the errors and warnings for pinning, pushing and removing images.
+//! Defines the errors and warnings for pinning image tags to digests, and for pushing and removing images.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ pub(crate) enum ImageError {
     KeepsPinnedDigest { noun: &'static str, service: ServiceName, image: String, digest: String, reason: String },
     /// Only a warning.
     #[error(
-        "cannot resolve image {image:?} ({reason}); {noun} {service:?} is pinned at its first pull, and runs each \
-         node's local image if no pull succeeds"
+        "cannot resolve image {image:?} ({reason}); {noun} {service:?} will be pinned to the digest from its first \
+         pull, and runs each node's local image if no pull succeeds"
     )]
     Unpinned { noun: &'static str, service: ServiceName, image: String, reason: String },
     /// Only a warning.

@@ -1,4 +1,5 @@
-//! Defines the errors for previews, and for deployments that would conflict with previews.
+//! Defines the errors for previews (temporary copies of a deployment), and for deployments that would conflict with
+//! previews.
 
 use jaco_types::{DeploymentName, ErrorCode, NetworkName, SecretName, ServiceName, UserError};
 
@@ -7,7 +8,7 @@ use jaco_types::{DeploymentName, ErrorCode, NetworkName, SecretName, ServiceName
 pub(crate) enum PreviewError {
     #[error("{0} is not a valid preview name")]
     BadName(DeploymentName),
-    #[error("deployment {0} not found; apply it first, because a preview takes its rules from the original deployment")]
+    #[error("deployment {0} not found; apply it first, because its `previews` settings define what a preview may use")]
     NoOriginal(DeploymentName),
     #[error("{0} is itself a preview and cannot have previews")]
     OriginalIsPreview(DeploymentName),

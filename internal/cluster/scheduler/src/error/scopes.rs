@@ -1,5 +1,5 @@
-//! Defines the errors for a spec that exceeds the scope of a scoped token. The messages reveal nothing about other
-//! deployments.
+//! Defines the errors for a spec that exceeds the scope of a scoped token, which is restricted to certain deployments.
+//! The messages reveal nothing about other deployments.
 
 use jaco_types::{DeploymentName, Domain, NetworkName, Requester, SecretName, ServiceName, UserError};
 

@@ -1,4 +1,5 @@
-//! Defines the errors for moving volumes, selecting copies, placing one-off containers and splitting databases.
+//! Defines the errors for moving volumes, selecting one node's copy of a volume, placing one-off containers and
+//! splitting databases.
 
 use jaco_types::{DeploymentName, Divergence, ErrorCode, Hostname, NodeMark, ReplicaId, ServiceName, UserError};
 

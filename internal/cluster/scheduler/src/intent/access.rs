@@ -24,7 +24,7 @@ pub struct InitialCredentials {
     pub ca_certificate: String,
     /// The encrypted CA private key.
     pub ca_key: EncryptedValue,
-    /// The first data key, as encrypted copies.
+    /// The first data key, which encrypts the secrets in the cluster state, as encrypted copies.
     pub data_key: DataKey,
     /// The public part of the recovery key.
     pub recovery: RecoveryRecipient,
@@ -105,8 +105,8 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, requester: &Reques
     Ok(transaction)
 }
 
-/// Rejects a token for previews if a regular deployment is named like one of them. The token matches previews by name,
-/// so it would gain access to that deployment.
+/// Rejects a token for a deployment's previews (its temporary copies) if a regular deployment is named like one of
+/// them. The token matches previews by name, so it would gain access to that deployment.
 fn check_no_preview_name_clash(view: &View, scope: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
     let Some(name) = names.find(|name| scope.original_of(name).is_some() && view.preview(name).is_none()) else {
@@ -179,7 +179,8 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
             .into_iter()
             .chain(scope_audit_field(&stored.deployments)),
     );
-    // The token may have leaked, and the next apply would deploy the images that it pushed.
+    // Delete the images that the identity pushed and that are not deployed yet. The token may have leaked, and the next
+    // apply would deploy them.
     let is_deployed = |push: &PushedImage| {
         view.retained_services().any(|(.., service)| service.container.digest.as_ref() == Some(&push.digest))
     };

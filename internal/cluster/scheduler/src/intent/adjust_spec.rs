@@ -24,8 +24,8 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
     Some(MissingFeature::DependentRestarts { services: names }.into())
 }
 
-/// Prevents nodes from creating a host path that replicas have already written to without a record of the write, for
-/// example under an earlier version.
+/// Prevents nodes from creating a missing host path that replicas have already used. This covers paths whose writes
+/// were not recorded, for example because they happened under an earlier version.
 pub fn protect_used_paths(view: &View, spec: &mut DeploymentSpec) {
     let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str()) else { return };
     let was_creatable =

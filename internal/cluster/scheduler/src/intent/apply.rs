@@ -28,7 +28,8 @@ pub struct ApplyRequest {
     pub now_ms: u64,
     /// The kind of the new revision: an apply, or a change to existing services such as `scale`.
     pub kind: RevisionKind,
-    /// For a new preview: the nodes that have just confirmed that they have no volume under its name.
+    /// For a new preview (a temporary copy of a deployment): the nodes that have just confirmed that they have no
+    /// volume under its name.
     pub nodes_without_data: BTreeSet<NodeId>,
 }
 
@@ -118,7 +119,7 @@ fn with_restarts(view: &View, request: &ApplyRequest) -> Arc<DeploymentSpec> {
     spec
 }
 
-/// Rejects a pinned host that is not in the cluster. The host does not have to be ready.
+/// Rejects an entry in `hosts` that is not in the cluster. The host does not have to be ready.
 fn check_hosts(view: &View, spec: &DeploymentSpec) -> Result<(), ServiceError> {
     let is_in_cluster = |host: &Hostname| view.list::<Node>().any(|node| node.hostname == *host);
     for (name, service) in &spec.services {

@@ -58,8 +58,9 @@ impl ServiceChange {
         Err(ServiceError::StopDeletesData { deployment: deployment.clone(), service: service.clone() }.into())
     }
 
-    /// Returns the spec after the change. `skipped` lists the one-shot services that a rollback skipped, which a
-    /// restart runs only if they are named explicitly. `max_replicas` limits the total across all services.
+    /// Returns the spec after the change. `skipped` lists the one-shot services (those that run to completion) that a
+    /// rollback skipped. A restart runs them only if they are named explicitly. `max_replicas` limits the total across
+    /// all services.
     ///
     /// # Errors
     /// `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a replica count that a service

@@ -187,7 +187,8 @@ pub(crate) fn has_floating_version(service: &ServiceSpec) -> bool {
 fn unknown_version_warning(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let service = spec.services.get(name).filter(|service| has_floating_version(service))?;
     let image = &service.container.image;
-    // A copy imported from Docker Compose has no writers yet, and keeps its image.
+    // Ignore a volume that was imported from Docker Compose. No replica has written to it yet, and its service keeps
+    // its image.
     let has_data = || written_copies(view, spec, name).any(|copy| !copy.writers.is_empty());
     if predecessor(view, spec, name).is_none() && has_data() {
         return Some(format!(

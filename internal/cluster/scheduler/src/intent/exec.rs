@@ -27,8 +27,8 @@ pub fn authorize_exec(
     let Some(revision) = revision_of_container(view, replica, container_id) else {
         return Err(ExecError::BeingReplaced(replica.id.clone()).into());
     };
-    // The nodes' path allowlists apply only to revisions whose bind mounts each node checks itself. The leader
-    // authorizes an apply in the same way.
+    // Honor `allowed_binds` only if the revision sets `limited_binds`, which makes each node check its own allowlist
+    // before it creates a container. Otherwise, use an empty allowlist. The leader authorizes an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     let spec = with_providers(&revision.spec, &replica.service);
     match admit_services(&spec, requester, &allowed) {
@@ -42,8 +42,9 @@ pub fn authorize_exec(
     }
 }
 
-/// Returns the revision that defines a container's settings. The revision is known only for a container of the current
-/// generation: an older container may have host access that the new one lacks.
+/// Returns the revision that defines a container's settings. The revision is known only for a container of the
+/// replica's current generation (a number that increases with each new container). An older container may have host
+/// access that the new one lacks.
 fn revision_of_container<'v>(
     view: &'v View,
     replica: &ReplicaObserved,

@@ -1,7 +1,8 @@
-//! Authorizes the settings of a spec that grant host access.
+//! Authorizes the settings of a spec that grant host access, which means access to the container's node.
 //!
-//! Host access requires the `admin` role or the `allows_privileged` permission. Full privileges require that permission
-//! regardless of the role, and also a label with which the manifest's author confirms them.
+//! Host access requires the `admin` role or the `allows_privileged` permission. Full privileges, as with
+//! `privileged: true`, require that permission regardless of the role, and also a label with which the manifest's
+//! author confirms them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Finds the nodes on which the replicas of a lost volume copy could be restarted.
+//! Finds the nodes on which the replicas could be restarted after the node that stored their volume was lost.
 
 use std::collections::BTreeSet;
 

@@ -93,8 +93,8 @@ fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
 }
 
 /// Rejects bridge name collisions. The firewall identifies a network by its bridge name, which is a hash short enough
-/// for an attacker to find a collision. Claims keep deployments apart, but external networks and the bridges of deleted
-/// or older deployments have no claims.
+/// for an attacker to find a collision. Ownership records (`Claim`) keep deployments from using the same name, but
+/// external networks and the bridges of deleted or older deployments have no claims.
 fn check_bridge_names(view: &View, requested: impl Iterator<Item = NetworkScope>) -> Result<(), NetworkError> {
     let external = view.list::<ExternalNetwork>().map(|network| NetworkScope::external(&network.name));
     let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);

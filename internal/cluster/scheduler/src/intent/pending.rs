@@ -18,8 +18,8 @@ pub(super) fn pending_deployment(
     let mut outcomes = existing.map(|existing| existing.outcomes.clone()).unwrap_or_default();
     let is_rolling_back = match kind {
         RevisionKind::Apply => false,
-        // Activating a revision that never ran is not treated as a rollback, because a rollback skips migrations and
-        // this revision may still need its own.
+        // Activating a revision that never ran is not treated as a rollback, because a rollback skips migrations
+        // (`pre_deploy` jobs and services that run to completion) and this revision may still need its own.
         RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
@@ -28,8 +28,8 @@ pub(super) fn pending_deployment(
     }
     one_shots::unskip_changed(&mut outcomes.skipped, spec);
     let mut autoscaled = existing.map(|existing| existing.autoscaled.clone()).unwrap_or_default();
-    // Wake a sleeping service, so that a broken revision is detected immediately rather than by the next client. A
-    // service that loses `autoscale` keeps its replica count in case of an abort.
+    // Wake a service that the autoscaler has scaled to zero, so that a broken revision is detected immediately rather
+    // than by the next client. A service that loses `autoscale` keeps its replica count in case of an abort.
     autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
     Deployment {
         name: spec.name.clone(),
@@ -42,8 +42,8 @@ pub(super) fn pending_deployment(
                 Some(existing.active_revision)
             }
         }),
-        // The attempt count may restart for a new deployment, because observations of an earlier deployment with the
-        // same name have a different generation.
+        // The attempt count may restart for a new deployment. Status reports for an earlier deployment with the same
+        // name cannot be mistaken for the new one's, because they have a different replica generation.
         attempt: existing.map_or(revision, |existing| existing.attempt + 1),
         status: DeploymentStatus::Pending,
         status_details,

@@ -1,10 +1,10 @@
 //! Decides which image each service of a new revision runs: its current image, or the one that its tag currently points
 //! to. Does no I/O.
 //!
-//! A service keeps its pinned digest unless its containers are replaced anyway or a user requests the tag's newer
-//! image. Scaling, failover and rollbacks therefore never change an image, and a cluster upgrade restarts nothing. The
-//! caller resolves the tags from [`PinMode::tags`] in their registries, reads the configurations of
-//! [`PinMode::images_to_compare`], and passes both to [`PinMode::pin`].
+//! A service keeps its pinned digest (the one that its tag was resolved to) unless its containers are replaced anyway
+//! or a user requests the tag's newer image. Scaling, failover and rollbacks therefore never change an image, and a
+//! cluster upgrade restarts nothing. The caller resolves the tags from [`PinMode::tags`] in their registries, reads the
+//! configurations of [`PinMode::images_to_compare`], and passes both to [`PinMode::pin`].
 //!
 //! A stateful service follows its tag automatically only if the new image is [known to be
 //! compatible](super::data_images) with its data.
@@ -26,7 +26,7 @@ use super::pushes::pushed_for;
 use crate::data::{written_by, written_copies};
 use crate::error::{ArchitectureMismatch, ImageError};
 
-/// The placeholder that a dry run uses for the digest of an image that it does not build.
+/// The text that a dry run uses for the digest of an image that it does not build.
 pub const NOT_BUILT: &str = "(to be built)";
 
 /// The registry's response for each tag, or the reason why the lookup failed.
@@ -88,7 +88,7 @@ impl PinMode {
                 continue;
             }
             let mut lookup = lookups.get(&service.container.image);
-            // The tag may have been resolved for another service.
+            // Ignore a lookup that was made only for another service with the same tag.
             if lookup.is_some() && !self.resolves_tag(view, &requested, name, service) {
                 lookup = None;
             }
@@ -212,8 +212,9 @@ impl PinMode {
         }
         let previous = active_service(view, spec, name);
         if self == PinMode::Restart {
-            // A first pinned digest would look like a new image and trigger the migrations. During a rollback, a new
-            // image would run without migrations.
+            // A restart does not resolve the tag of a service that has no pinned digest, because the first digest would
+            // look like a new image and trigger the `pre_deploy` jobs. Nor does it resolve tags during a rollback,
+            // because a new image would run without those jobs.
             if is_rolling_back(view, spec) || previous.is_none_or(|previous| previous.container.digest.is_none()) {
                 return false;
             }
@@ -221,8 +222,8 @@ impl PinMode {
         match (service.pull_policy, self) {
             (PullPolicy::Never, _) => false,
             (_, PinMode::Pull) | (PullPolicy::Always, PinMode::Apply) => true,
-            // The nodes may have a local image with this name. However, a new database must not get a different image
-            // on each node.
+            // Normally the tag is not resolved, because the nodes may have a local image with this name. However, a new
+            // database must not get a different image on each node.
             (PullPolicy::Missing, _) => has_floating_version(service) && starts_empty(view, spec, name, service),
             (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, previous),
         }
@@ -379,7 +380,8 @@ fn check_architecture(
         else {
             continue;
         };
-        // Such replicas would be removed without a replacement, before any health verification.
+        // Reject the image if such a node runs a global or stateful replica, which would be removed without a
+        // replacement, before any health verification.
         if service.placement == Placement::Global {
             return reject(ArchitectureMismatch::GlobalServiceNode {
                 hostname: hostname.clone(),

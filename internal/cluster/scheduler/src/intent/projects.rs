@@ -10,7 +10,7 @@ use crate::error::{DeploymentError, MissingFeature, NodeError};
 const MAX_LABELS: usize = 64;
 const MAX_LABEL_BYTES: usize = 128;
 
-/// Checks that the cluster supports project features.
+/// Checks that the cluster supports the features that were added with project files, such as secrets.
 ///
 /// Errors: `version_incompatible` below [`ClusterMeta::PROJECTS_LEVEL`].
 pub fn check_projects_level(view: &View) -> Result<(), UserError> {

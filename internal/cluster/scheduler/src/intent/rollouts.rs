@@ -18,7 +18,7 @@ pub enum RolloutCommand {
     Pause,
     /// Continues the rollouts, and verifies failed replicas again.
     Resume,
-    /// Rolls the whole deployment back to its last stable revision.
+    /// Rolls the whole deployment back to its last stable revision, the last one whose rollouts all completed.
     Abort {
         /// If set, the abort is rejected unless this revision is the active one.
         revision: Option<u64>,

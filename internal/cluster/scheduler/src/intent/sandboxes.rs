@@ -1,4 +1,5 @@
-//! Prevents the domain and egress bridges of a deployment's sandboxes from conflicting with other deployments.
+//! Prevents a deployment's sandboxes (short-lived containers for untrusted code) from conflicting with other
+//! deployments over their domain, or over the network bridges that their `egress` rules use.
 
 use std::collections::BTreeMap;
 

@@ -51,7 +51,8 @@ impl<'a> ScopeCheck<'a> {
     }
 
     /// Returns the active specs within the scope. The requester can already access whatever these specs use, by running
-    /// a command in their containers. A preview may run its original's images.
+    /// a command in their containers. A preview (a temporary copy of a deployment) may run the images of its original
+    /// deployment.
     fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
         let scope = &self.requester.deployments;
         scope.names().chain(scope.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
@@ -80,7 +81,8 @@ impl<'a> ScopeCheck<'a> {
         Ok(())
     }
 
-    /// Checks the preview rules, because the deployment's previews would gain access to whatever the rules name.
+    /// Checks the `previews` rules in jaco.yaml, because the deployment's previews would gain access to whatever the
+    /// rules name.
     fn check_preview_rules(&self) -> Result<(), ScopeViolation> {
         let Some(requested) = &self.spec.preview_rules else { return Ok(()) };
         let granted =
@@ -108,8 +110,8 @@ impl<'a> ScopeCheck<'a> {
         }
     }
 
-    /// Checks volume names. Claims are deleted with their deployment but volumes are not, so the copy records determine
-    /// whose data a name refers to.
+    /// Checks volume names. A name's ownership record (`Claim`) is deleted with its deployment but the volume is not,
+    /// so the `VolumeCopy` records determine whose data a name refers to.
     fn check_volumes(&self) -> Result<(), ScopeViolation> {
         let name = &self.spec.name;
         for key in self.spec.volumes.keys() {
@@ -130,7 +132,7 @@ impl<'a> ScopeCheck<'a> {
         Ok(())
     }
 
-    /// Checks bind mounts, because the paths that nodes allow are the same for all deployments.
+    /// Checks bind mounts, because the paths in the nodes' `allowed_binds` are the same for all deployments.
     fn binds(&self) -> Result<(), ScopeViolation> {
         for requested in binds(self.spec) {
             let path = requested.path;
@@ -182,8 +184,8 @@ impl<'a> ScopeCheck<'a> {
         let is_foreign = enclosing
             .iter()
             .any(|(zone, owner)| Some(zone.len()) == nearest && !self.requester.deployments.allows(owner));
-        // A wildcard would obtain a certificate for its subdomains, and receive their requests whenever they have no
-        // route.
+        // Reject a wildcard that covers another deployment's route. It would obtain a certificate for its subdomains,
+        // and receive their requests whenever they have no route.
         let covers_foreign =
             self.view.list::<Route>().any(|route| !is_own(route) && requested.domain.covers(&route.domain));
         if is_foreign || covers_foreign {

@@ -1,5 +1,8 @@
 //! Plans an operator's choice to replace the valid copy of a volume with another copy or with an empty volume. Never
 //! deletes data.
+//!
+//! A *copy* is a volume on one node, and its *writers* are the replicas that write to it. Containers start only on a
+//! *valid* copy. *Abandoning* a copy makes it outdated.
 
 use std::collections::BTreeSet;
 
@@ -181,8 +184,8 @@ impl CopyChoice {
         if let Some(old) = old {
             self.abandon(&mut transaction, view, &cluster, old)?;
         }
-        // If no writer is known, the operator may want to keep one of several copies, and abandons the others one by
-        // one.
+        // Also abandon the other copies that belong to no replica. Skip this if no copy was selected and the abandoned
+        // one has no writers: the operator may want to keep one of several copies, and abandons the others one by one.
         if selected_copy.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
             let left_behind = self.other_valid_copies(view).filter(|other| is_unassigned(view, other));
             left_behind.for_each(|other| put(&mut transaction, view, diverged(view, other, None)));
@@ -191,8 +194,8 @@ impl CopyChoice {
             let writers = old.map_or_else(|| first_writers(view, selected_copy), |old| Ok(old.writers.clone()))?;
             let anonymous = view.anonymous_copy(&self.volume);
             let kind = anonymous.unwrap_or(selected_copy).kind.clone();
-            // A restored copy must not wait for its node's report, because the replica would start empty if the node
-            // failed first.
+            // Mark a restored copy as written without waiting for its node's report, because the replica would start
+            // empty if the node failed first.
             let is_restored = matches!(self.instead_of, Some(AbandonedCopy::Restored { .. }));
             // An anonymous volume or writable file mount binds its replica only while it is marked as written.
             let is_written =
@@ -250,7 +253,8 @@ impl CopyChoice {
             self.other_valid_copies(view)
                 .filter(|copy| is_named(copy) && (self.selected.is_none() || !copy.writers.is_empty())),
         );
-        // The other records of a host path belong to nodes whose containers only read it.
+        // Keep only the records with writers. The other records of a host path belong to nodes whose containers only
+        // read it.
         if candidates.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
             candidates.retain(|copy| !copy.writers.is_empty());
         }
@@ -266,8 +270,8 @@ impl CopyChoice {
         let has_several_replicas =
             |copy: &VolumeCopy| BTreeSet::from_iter(copy.writers.iter().map(|writer| writer.number)).len() > 1;
         match candidates[..] {
-            // A forced drain may have moved one of the replicas here, and the operator may want to move only that
-            // replica back.
+            // Require `--instead-of` if several replicas share the copy. A forced drain may have moved one of the
+            // replicas here, and the operator may want to move only that replica back.
             [only]
                 if self.selected.is_some()
                     && self.instead_of.is_none()

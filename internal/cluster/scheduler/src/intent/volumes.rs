@@ -77,7 +77,8 @@ fn obstacle(
         (spec.host_paths(service).any(lacks_path), MoveObstacle::MissingPath),
         (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
         (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
-        // Checked last, because following this advice stops the service until the move is complete.
+        // Checked last, because the advice in this error (`jaco volume use`) stops the service until the move is
+        // complete.
         (!written_paths().all(is_recorded_on_new_node), MoveObstacle::PathNotCopied),
     ];
     obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
@@ -244,7 +245,8 @@ impl VolumeMove {
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, ..old.clone() });
         }
-        // Otherwise, the destination node could not determine which of the two copies to mount.
+        // Mark the conflicting copies as outdated. Otherwise, the destination node could not determine which of the two
+        // copies to mount.
         for conflicting in self.conflicting_copies(view) {
             put(&mut transaction, view, conflicting.superseded());
         }
@@ -259,7 +261,7 @@ impl VolumeMove {
         self.has_data_on(view, self.to) && !self.has_data_on(view, self.from)
     }
 
-    /// Returns a transaction that fences the move: it increments a record version that [`VolumeMove::transaction`]
+    /// Returns a transaction that cancels the move: it increments a record version that [`VolumeMove::transaction`]
     /// checks, so only the first of the two transactions commits. Returns `None` if the deployment's records are gone,
     /// in which case the move cannot commit either.
     pub fn cancel(&self, view: &View, actor: &str) -> Option<Transaction> {

@@ -1,4 +1,4 @@
-//! Computes the [`DataNodes`] of a deployment after a pass. Does no I/O.
+//! Computes the [`DataNodes`] (the node with each replica's data) of a deployment after a pass. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ pub(crate) fn nodes_after(
             let max_replicas = if is_stored { capacity.saturating_sub(known) / 2 } else { usize::MAX };
             for (index, node) in current_replicas(plan).take(max_replicas) {
                 entries.insert((service_key.clone(), index), node);
-                // The common entry keeps its node as long as any replica writes there.
+                // The entry that all services share keeps its node as long as any replica writes there.
                 let entry = entries.entry((common_key.clone(), index)).or_insert(node);
                 if entries_of(&common_key).any(|known| known == (&index, &node)) {
                     *entry = node;
@@ -62,7 +62,7 @@ pub(crate) fn nodes_after(
             }
         }
     }
-    // Data without a replica uses the remaining capacity.
+    // Keep the entries of replicas that no longer exist, as far as the limit allows.
     for (key, nodes) in previous {
         for (index, node) in nodes {
             let pair = (key.clone(), *index);

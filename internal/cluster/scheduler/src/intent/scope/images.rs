@@ -1,4 +1,5 @@
-//! Prevents a scoped identity from running the images of other deployments. Does no I/O.
+//! Prevents an identity whose token is scoped to certain deployments from running the images of other deployments. Does
+//! no I/O.
 //!
 //! All deployments share the nodes' local Docker images and the cluster's registry credentials. An image must therefore
 //! come from a registry that resolved its name, and a repository that needs credentials must not belong to another
@@ -155,7 +156,7 @@ impl<'a> ScopeCheck<'a> {
         if host == CLUSTER_REGISTRY {
             return Some(ImageViolation::ReservedName);
         }
-        // Docker may find an image by its digest under any name, and the image store always does.
+        // Docker may find an image by its digest under any name, and JACO's image store always does.
         if let Some((_, digest)) = image.split_once('@') {
             let uses_digest = |service: &ServiceSpec| {
                 let has_no_registry = service.image_source == ImageSource::Cluster;
