@@ -1,5 +1,8 @@
 //! Finds the nodes that a service is excluded from by its constraints, its image architecture, a missing host path or
 //! an outdated volume copy.
+//!
+//! A volume is local to one node, so the same name may refer to a separate *copy* on each node. A copy is *outdated*
+//! once another copy has replaced it.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +21,11 @@ pub(crate) enum Exclusion<'a> {
     MissingPath(&'a str),
     /// The node has an outdated copy of the volume with this source.
     OutdatedCopy(&'a str),
-    /// The node was restored from a snapshot and awaits `jaco node accept-data`, which would block new data there too.
+    /// The node was restored from a snapshot and awaits `jaco node accept-data`. Until then, a replica with new data
+    /// would not start there either.
     DataNotAccepted,
-    /// The node has not confirmed that it has no data under this preview's name. Data that the preview created there
-    /// would never be deleted.
+    /// The node has not confirmed that it has no data under the name of this preview (a temporary copy of a
+    /// deployment). Data that the preview created there would never be deleted.
     UncheckedForPreview,
     /// Some node has not checked a host path yet. Without this wait, the fastest node would receive all replicas.
     PathCheckPending,
@@ -42,7 +46,8 @@ pub(crate) fn excluded<'a>(
     for key in service.container.volumes() {
         let copies =
             Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
-        // These copies become outdated in the pass that abandons the valid copy.
+        // If the valid copy is being abandoned, treat the copies that belong to no replica as outdated, because this
+        // pass marks them as such.
         let is_abandoned = service.reschedule != Reschedule::Always
             && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.abandons_volumes(copy.node));
         let outdated = copies.iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy)));
@@ -90,7 +95,7 @@ fn may_create_path(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, no
         !view.copies_of(&VolumeCopy::name_of_host_path(path)).any(|copy| copy.is_written)
             && view.list::<Node>().all(lacks_path)
     };
-    // With several named hosts, each host has its own path.
+    // With `hosts`, each host has its own path, so the path need not be missing on all nodes.
     spec.paths_to_make.contains(path)
         && view.is_first_use(path, service, node)
         && (matches!(service.placement, Placement::Hosts(_)) || is_missing_everywhere())

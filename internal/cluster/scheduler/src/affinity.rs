@@ -22,11 +22,11 @@ use crate::resources::Reservation;
 enum SharedResource<'a> {
     /// Container namespaces or volumes that services share with each other. Identified by the first of those services.
     Containers(&'a ServiceName),
-    /// A volume, by its [`engine_name`].
+    /// A volume, by its Docker name or compose key (see [`engine_name`]).
     Volume(&'a str),
     /// A host path that a service writes to.
     Path(&'a str),
-    /// A network with a fixed subnet, or any network while a node runs a version without mesh support.
+    /// A network with a fixed subnet, or any network while a node runs a version without the WireGuard mesh.
     Network(&'a NetworkName),
 }
 
@@ -194,8 +194,8 @@ fn first_of_group<'a>(
     first_of
 }
 
-/// Returns the current node of each group: the node with its data or pinned replicas, or else the node with most of its
-/// replicas.
+/// Returns the current node of each group: the node with its data or with replicas that `hosts` pins there, or else the
+/// node with most of its replicas.
 fn current_nodes<'a>(
     spec: &DeploymentSpec,
     groups: &BTreeMap<&'a ServiceName, &'a ServiceName>,
@@ -203,8 +203,8 @@ fn current_nodes<'a>(
     existing: &[&ReplicaDesired],
     data: &[(&ServiceName, NodeId)],
 ) -> BTreeMap<&'a ServiceName, NodeId> {
-    /// A group's presence on a node: bound replicas if the node is alive, bound replicas regardless of liveness, and
-    /// all replicas.
+    /// A group's presence on a node, as three counts: the replicas that are bound to the node by their data or
+    /// placement (0 unless the node is alive), the same replicas regardless of liveness, and all replicas.
     type Weight = (usize, usize, usize);
     let mut weights: BTreeMap<&ServiceName, BTreeMap<NodeId, Weight>> = BTreeMap::new();
     for record in existing.iter().filter(|record| !record.is_old_copy()) {

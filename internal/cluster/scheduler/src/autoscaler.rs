@@ -1,8 +1,8 @@
 //! Chooses the replica count of autoscaled services from the usage that nodes report. Does no I/O.
 //!
 //! A count changes only if every measurement in a full window recommended the change, and only as far as all of them
-//! agree. The windows are kept in the leader's memory, so a new leader waits for a full window. A request to a sleeping
-//! service wakes it immediately.
+//! agree. The windows are kept in the leader's memory, so a new leader waits for a full window. A request to a service
+//! that is scaled to zero (sleeping) wakes it immediately.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ impl Demand {
                 // A missing measurement does not prove that the replica is idle.
                 None => is_uncertain |= observation.is_none_or(|observation| observation.state != ReplicaState::Failed),
             }
-            // Removing the replica would leave the service without the data in its anonymous volumes.
+            // Do not scale down past this replica, because the service would lose the data in its anonymous volumes.
             if observation.is_some_and(|observation| observation.has_anonymous_volumes) {
                 demand.min_replicas = demand.min_replicas.max(replica.index.number().unwrap_or(0) + 1);
             }
@@ -141,8 +141,8 @@ impl Demand {
         Demand { min_replicas: if is_uncertain { u32::MAX } else { demand.min_replicas }, ..demand }
     }
 
-    /// Returns the combined demand of a preview, or `None` for any other deployment. A preview's services sleep and
-    /// wake together, because no request could wake a service without a route.
+    /// Returns the combined demand of a preview (a temporary copy of a deployment), or `None` for any other deployment.
+    /// A preview's services sleep and wake together, because no request could wake a service without a route.
     fn of_preview(view: &View, deployment: &Deployment, usage: &Usage) -> Option<Self> {
         let spec = view.active_spec(&deployment.name).filter(|spec| spec.preview.is_some())?;
         let mut requests = spec.services.keys().filter_map(|name| usage.requests.get(&service_key(&spec.name, name)));

@@ -56,11 +56,12 @@ pub(crate) struct ClusterNode<'a> {
     /// Whether an operator has requested a removal or a drain with `--force`. The scheduler does not wait for work in
     /// progress on such a node.
     pub(crate) is_abandoned: bool,
-    /// Whether the node is responsive and has caught up, so that its observations are current.
+    /// Whether the node is responsive and has caught up, so that its reports about its replicas (observations) are
+    /// current.
     pub(crate) is_reporting: bool,
-    /// See [`jaco_types::ShortOutages`].
+    /// Until when the node counts as unstable because of repeated short outages. See [`jaco_types::ShortOutages`].
     pub(crate) unstable_until_ms: Option<u64>,
-    /// Whether the node has only just returned or is flapping.
+    /// Whether the node has only just returned or is flapping (see [`View::flapping_hosts`]).
     is_held_down: bool,
     /// See [`NodeStatus::is_healthy`]. An unhealthy node receives only replicas that cannot be placed anywhere else.
     pub(crate) is_healthy: bool,
@@ -74,8 +75,8 @@ pub(crate) struct ClusterNode<'a> {
 }
 
 impl ClusterNode<'_> {
-    /// Whether the node is evicted because Docker is unavailable. Such a node cannot report that a container has
-    /// exited.
+    /// Whether the node's replicas are being evicted (rescheduled on other nodes) because Docker is unavailable. Such a
+    /// node cannot report that a container has exited.
     pub(crate) fn has_lost_engine(&self) -> bool {
         self.is_evicted && !self.can_run
     }
@@ -125,7 +126,7 @@ impl<'a> Cluster<'a> {
         nodes.sort_by_key(|node| (node.hostname, node.id));
         let positions = nodes.iter().enumerate().map(|(position, node)| (node.id, position)).collect();
         let has_rollouts = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-        // A drained node is shut down deliberately.
+        // Ignore a down node with a drain or removal request, because a drained node is shut down deliberately.
         let mut unresponsive = nodes.iter().filter(|node| {
             node.state == NodeState::Unreachable || (node.state == NodeState::Down && !node.has_operation)
         });
@@ -203,13 +204,14 @@ impl<'a> Cluster<'a> {
         self.get(id).map_or(Availability::Removed, |node| node.availability)
     }
 
-    /// Whether an operator has allowed replicas to leave this node without their data.
+    /// Whether an operator has allowed replicas to leave this node without their data, by draining or removing it with
+    /// `--force`.
     pub(crate) fn is_forced(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.forced_operation.is_some())
     }
 
-    /// Whether an operator has chosen to start the node's replicas on empty volumes. Removing a node does not imply
-    /// this choice.
+    /// Whether an operator has chosen to start the node's replicas on empty volumes, by draining it with `--force`.
+    /// Removing a node does not imply this choice.
     pub(crate) fn abandons_volumes(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.forced_operation == Some(NodeOperationKind::Drain))
     }

@@ -18,7 +18,8 @@ use crate::rejection::BoundBy;
 pub(crate) struct PlacementConstraints<'a> {
     /// Whether another service shares this service's namespaces or volumes.
     pub(crate) has_followers: bool,
-    /// Whether another service waits for this one to complete. Like a migration, it must not run twice concurrently.
+    /// Whether another service waits for this one to complete. Like a `pre_deploy` job, it must not run twice
+    /// concurrently.
     pub(crate) is_awaited: bool,
     /// The node for new replicas, if the service must be co-located with other services.
     pub(crate) shared_node: Option<NodeId>,
@@ -26,12 +27,14 @@ pub(crate) struct PlacementConstraints<'a> {
     pub(crate) excluded: Excluded<'a>,
     /// The data of the service's replicas, by replica index.
     pub(crate) data: BTreeMap<u32, ReplicaData>,
-    /// The nodes on which the service waits for a lost host's data, each with the reason.
+    /// The nodes on which a global service must not start until a lost host's volumes have been restored, each with the
+    /// reason.
     pub(crate) waiting_nodes: BTreeMap<NodeId, String>,
 }
 
 impl<'a> PlacementConstraints<'a> {
-    /// Returns the constraints of each service. `existing` lists the deployment's replicas and their old copies.
+    /// Returns the constraints of each service. `existing` lists the deployment's replicas and their old copies (the
+    /// containers that keep serving on the old node during a move).
     pub(crate) fn of_services(
         view: &View,
         cluster: &Cluster<'_>,

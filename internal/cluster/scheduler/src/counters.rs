@@ -55,7 +55,7 @@ impl OrphanedCounters {
         }
     }
 
-    /// Stamps undated counters with the cluster time, and deletes expired counters.
+    /// Sets the deletion time of undated counters to the cluster time, and deletes expired counters.
     pub(crate) fn plan(&self, view: &View, term: u64) -> Option<Transaction> {
         let now_ms = view.now_ms();
         let is_due = |deleted_at_ms: u64| deleted_at_ms.saturating_add(COUNTER_TTL_MS) <= now_ms;

@@ -70,7 +70,7 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
 /// lost. A dependency without any replicas never blocks, because the wait would never end.
 ///
 /// `is_serving` indicates that the service has a running container. That container is kept until the dependency passes
-/// health verification.
+/// the health verification of its rollout.
 pub(crate) fn unmet(
     spec: &DeploymentSpec,
     service: &ServiceSpec,

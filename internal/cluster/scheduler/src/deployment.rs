@@ -31,7 +31,7 @@ pub(crate) struct DeploymentPlan {
     pub(crate) transactions: Vec<Transaction>,
     /// Whether work remains that a change to another deployment or node may unblock.
     pub(crate) needs_another_pass: bool,
-    /// When a lease expires, on the clock of [`crate::Facts::now`].
+    /// When the lease that an exclusive replica is waiting for expires, on the clock of [`crate::Facts::now`].
     pub(crate) lease_expires_at: Option<Duration>,
     /// The earliest timer, on the clock of [`crate::Facts::wall_ms`].
     pub(crate) wake_at_ms: Option<u64>,
@@ -148,8 +148,9 @@ impl<'a> DeploymentPlanner<'a> {
     fn remove_dropped_services(&self, cluster: &mut Cluster<'_>, replicas: &[&ReplicaDesired]) -> Vec<Change> {
         let view = self.pass.view;
         let is_dropped = |service: &ServiceName| !self.spec.services.contains_key(service);
-        // A failed migration must leave everything unchanged. However, if the migration needs a new service, that
-        // service may be a renamed database, whose predecessor must be removed first.
+        // Keep these replicas until the `pre_deploy` jobs have succeeded, because a failed job must leave everything
+        // unchanged. The exception is a job that depends on a new service. That service may be a renamed database,
+        // whose predecessor must be removed first.
         let keeps_until_migrated =
             !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.update);
         let is_kept = |record: &ReplicaDesired| {
@@ -270,8 +271,8 @@ impl<'a> DeploymentPlanner<'a> {
         }
     }
 
-    /// Returns the transaction that rolls back to the last stable revision if a rollout or a `pre_deploy` job has
-    /// failed.
+    /// Returns the transaction that rolls back to the last stable revision (the last one whose rollouts all completed)
+    /// if a rollout or a `pre_deploy` job has failed.
     ///
     /// A rollback is impossible if another deployment has claimed a route, port or name of that revision. In that case,
     /// and also if only an operator may roll back, the failed rollouts are paused instead.
@@ -316,7 +317,8 @@ impl<'a> DeploymentPlanner<'a> {
         let is_pending = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
         let is_in_progress =
             |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_pending) || plan.has_no_eligible_node;
-        // Replicas that an update scales away are removed only after its revision becomes the last stable revision.
+        // Ignore the remaining replicas of a service that is scaled to 0, because they are removed only after the
+        // revision becomes the last stable revision.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
             plan.replicas.is_empty()
                 && plan.blocker.is_none()
@@ -327,7 +329,7 @@ impl<'a> DeploymentPlanner<'a> {
         has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_in_progress)
     }
 
-    /// Returns the deployment record with its status and outcomes after the pass.
+    /// Returns the deployment record with its status and the results of its revisions (`outcomes`) after the pass.
     fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
         let (status, status_details) = status::evaluate(services, &self.pre_deploy);
         let active = self.deployment.active_revision;

@@ -19,7 +19,8 @@ pub(crate) struct DeploymentUpdate<'a> {
     is_last_stable: bool,
     /// Whether the active revision is an earlier one, after an abort or `jaco rollback`.
     is_rolling_back: bool,
-    /// Whether the identity that created the active revision lacks the host access permission.
+    /// Whether the identity that created the active revision lacks the permission for settings that give a container
+    /// access to its node (host access).
     is_unprivileged: bool,
     /// Whether one of the rollouts repairs a broken service, and may therefore stay open indefinitely.
     has_open_repair: bool,
@@ -56,7 +57,7 @@ impl<'a> DeploymentUpdate<'a> {
     /// The replica is removed immediately if:
     /// - a new container may need its name or ports;
     /// - it reserves resources and has no anonymous volumes;
-    /// - its node is not active;
+    /// - its node is draining, down or removed;
     /// - the update repairs a broken service, and may therefore never complete.
     pub(crate) fn keeps_until_complete(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
         let can_coexist = |service: &ServiceSpec| {

@@ -12,7 +12,8 @@ use crate::service_plan::Change;
 /// Maximum total weight of the changes in one transaction. A replica's record and checks stay below 2 KiB even with the
 /// longest names, so this is well within the 1 MiB transaction limit.
 const MAX_TRANSACTION_WEIGHT: usize = 400;
-/// Weight of a change that also writes the replica's old copy and its observation.
+/// Weight of a change that also writes the replica's old copy (the container that keeps serving on the old node during
+/// a move) and that copy's status report (its observation).
 const RESCHEDULE_WEIGHT: usize = 5;
 /// Weight of a record such as a rollout, which may contain a container's last log lines.
 const RECORD_WEIGHT: usize = 5;

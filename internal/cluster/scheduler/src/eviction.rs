@@ -1,5 +1,5 @@
-//! Decides when to evict replicas from a node that sends heartbeats but cannot serve. `service/evictions.rs`
-//! reschedules them.
+//! Decides when to evict replicas from a node that sends heartbeats but cannot serve traffic, because it cannot run
+//! containers or is unreachable over the WireGuard mesh. `service/evictions.rs` reschedules them.
 //!
 //! An eviction must never be worse than the fault. The fault must therefore persist and affect only a minority of
 //! nodes, and nodes are evicted one at a time.
@@ -16,17 +16,17 @@ const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for Docker to recover, as a multiple of `node_down_after`. A Docker restart takes 10 s to stop the
 /// containers, plus startup time.
 const ENGINE_TIMEOUT_FACTOR: u32 = 2;
-/// How long a node must be able to serve before its eviction ends. After a restart, a daemon takes over 10 s to notice
-/// that its mesh traffic is still blocked, and looks healthy until then.
+/// How long a node must be able to serve traffic before its eviction ends. After a restart, a daemon takes over 10 s to
+/// notice that its mesh traffic is still blocked, and looks healthy until then.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(20);
 const EVICTED_MESSAGE: &str = "replicas are being rescheduled to other nodes where possible";
 
-/// The leader's in-memory state for nodes that cannot serve. Times are on the leader's own clock.
+/// The leader's in-memory state for nodes that cannot serve traffic. Times are on the leader's own clock.
 #[derive(Debug, Default)]
 pub struct Evictions {
     term: u64,
     failing_since: BTreeMap<NodeId, Duration>,
-    /// The evicted nodes that can serve again.
+    /// The evicted nodes that can serve traffic again.
     serving_since: BTreeMap<NodeId, Duration>,
     /// The node and time of the last proposed eviction. A rejected proposal is retried immediately.
     last_eviction: Option<(NodeId, Duration)>,
@@ -81,8 +81,8 @@ fn set_evicted(view: &View, term: u64, status: &NodeStatus, is_evicted: bool) ->
         transaction.audit("node_evicted", view.get::<Node>(&key).map(|node| ("hostname", node.hostname.to_string())));
     } else {
         status.details.remove(EVICTED_DETAIL);
-        // Count the eviction as an outage. Repeated outages mark the node as unstable, which keeps spread rebalancing
-        // from moving replicas back to it.
+        // Count the eviction as an outage. Repeated outages mark the node as unstable, so the scheduler does not move
+        // replicas back to it to even out a service's spread.
         status.short_silences = status.short_silences.incremented(view.now_ms());
     }
     transaction.put(status);

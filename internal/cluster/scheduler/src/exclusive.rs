@@ -21,7 +21,8 @@ pub enum MayStart {
     Now,
     /// Not before this time on the leader's clock, unless the owner confirms earlier that its container is gone.
     NotBefore(Duration),
-    /// Not until the owner confirms that its container is gone, because its lease is unknown.
+    /// Not until the owner confirms that its container is gone, because it is unknown when its lease (its time-limited
+    /// permission to run the replica) expires.
     WhenReleased,
 }
 

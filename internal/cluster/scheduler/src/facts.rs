@@ -1,4 +1,5 @@
-//! Defines the planning inputs other than the view: the time, node capacities, and the leases of exclusive replicas.
+//! Defines the planning inputs other than the view of the cluster state: the time, node capacities, and the leases. A
+//! lease is a node's time-limited permission to run exclusive replicas, which must never run twice.
 //!
 //! These inputs exist only in the leader's memory and are never stored.
 

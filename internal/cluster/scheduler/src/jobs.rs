@@ -136,7 +136,8 @@ pub(crate) fn add_run(view: &View, job: &mut Job, spec: &JobSpec, trigger: RunTr
 struct JobPlanner<'a> {
     input: &'a JobsInput<'a>,
     spec: &'a JobSpec,
-    /// The job's settings in the active revision, or `None` if the job exists only in the aborted revision.
+    /// The job's settings in the active revision, or `None` if the job exists only in a revision whose update was
+    /// aborted.
     service: Option<&'a ServiceSpec>,
     job: Job,
     changes: Vec<Change>,

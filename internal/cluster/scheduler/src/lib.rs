@@ -10,7 +10,8 @@
 //! - [`NodeOperations`], [`evaluate_liveness`] and [`membership_step`]: node drains and removals, node liveness, and Raft
 //!   membership.
 //!
-//! The header of `rollout.rs` describes rollouts end to end, including the roles of the runtime and the API.
+//! The header of `rollout.rs` describes rollouts end to end, including the roles of each node's container manager
+//! (`jaco-runtime`) and the API.
 //!
 //! Nothing here reads a clock, generates a random number or blocks, so the same input yields the same transactions.
 //! Each transaction checks the records that its decision relied on. A transaction computed from a stale view is
@@ -21,25 +22,29 @@
 //! - replica ids are unique, and the replicas of a non-global service have the indexes `0..n`. Higher indexes remain
 //!   until the deployment update that removes them has completed;
 //! - a replica is rescheduled only when its node is drained, removed or lost, when the manifest or its data requires
-//!   another node, or by spread rebalancing or load rebalancing;
+//!   another node, to even out its service's replicas across nodes (spread rebalancing), or to relieve a busy node
+//!   (load rebalancing);
 //! - services of a deployment that mount the same volume or share a fixed subnet are placed on one node. Without the
-//!   mesh, so are services that share a network;
+//!   WireGuard mesh, so are services that share a network;
 //! - a new replica is placed on the node that stores its predecessor's data, until 30 days after its deployment was
 //!   deleted;
 //! - no placement exceeds a node's resources or violates the service's constraints. Containers that overlap during a
-//!   start-first replacement count once, as do a standby replica and its successor;
+//!   start-first replacement count once, as do a standby replica (a temporary extra container for a replica on an
+//!   unresponsive node) and its successor;
 //! - a spec change replaces at most `parallelism` serving replicas of a service at a time, and the next batch starts
 //!   only after they pass health verification;
-//! - an abort activates the last stable revision in one transaction, and never starts a stopped service or regains host
-//!   access automatically. Only an operator can reactivate the aborted revision;
+//! - an abort activates the last stable revision (the last one whose rollouts all completed) in one transaction, and
+//!   never starts a stopped service or regains host access automatically. Only an operator can reactivate the aborted
+//!   revision;
 //! - no container of a changed service starts before the `pre_deploy` jobs have succeeded, unless those jobs depend on
 //!   it;
 //! - a replica on an unresponsive node runs twice only if its service does nothing but serve requests;
-//! - an unchanged spec never causes a new generation on the same node;
+//! - an unchanged spec never causes a new container (a new replica generation) on the same node;
 //! - a rescheduled start-first replica keeps serving on its old node until it runs on the new one. Meanwhile, its old
 //!   copy is a separate desired replica with the id `<id>.old`. A stop-first replica is removed from a live node before
 //!   it is assigned to another;
-//! - an exclusive replica is assigned to a node only together with its slot ([`exclusive`]).
+//! - an exclusive replica, which must never run twice, is assigned to a node only together with its lock record, the
+//!   slot ([`exclusive`]).
 
 mod admission;
 mod affinity;

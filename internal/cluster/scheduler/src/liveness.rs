@@ -1,8 +1,8 @@
 //! Decides which nodes are unreachable or down, and which have recovered.
 //!
 //! The leader uses only its own monotonic clock and the time since each node's last heartbeat. A new leader has no
-//! sessions yet, so it grants every node a full timeout, counted from the time by which the nodes could have connected
-//! to it.
+//! sessions (heartbeat streams from the nodes) yet, so it grants every node a full timeout, counted from the time by
+//! which the nodes could have connected to it.
 //!
 //! The previous leader is an exception. This node was its follower, and has sent it Raft messages since the election.
 //! It therefore knows how long the previous leader has been unresponsive, even without a session.

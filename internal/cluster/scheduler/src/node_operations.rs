@@ -38,7 +38,8 @@ fn join_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     if names.len() > MAX_LISTED_REPLICAS { format!("{shown},… ({} total)", names.len()) } else { shown }
 }
 
-/// Returns the replicas assigned to a node, excluding the old copies of replicas that are being rescheduled off it.
+/// Returns the replicas assigned to a node, excluding those that only keep serving there until their replacement runs
+/// on another node (old copies).
 pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let on_node = view.on_node::<ReplicaDesired>(node);
     on_node.filter(|replica| replica.role == ReplicaRole::Current).map(|replica| replica.id.clone()).collect()

@@ -21,7 +21,8 @@ pub(crate) fn to_skip(
     revision: u64,
     spec: &DeploymentSpec,
 ) -> BTreeMap<ServiceName, SpecHash> {
-    // A revision from before feature level 7 has no record of its one-shot services.
+    // A revision from before feature level 7 has no record of its one-shot services. If it ran, assume that the
+    // services that others wait for had completed.
     let had_completed = |name: &ServiceName| {
         outcomes.completed.get(&revision).is_some_and(|names| names.contains(name))
             || (outcomes.ran.contains(&revision) && spec.awaits_completion_of(name))

@@ -21,9 +21,9 @@ use crate::unused_slots::UnusedSlots;
 /// The changes that the leader proposes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each transaction belongs to one deployment, except the last, which may clean up revision counters or exclusive
-    /// slots. If one is rejected, the others therefore remain valid. The next pass does the rest, and its view must
-    /// have reached the index of the rejection. Empty if there is nothing to do.
+    /// Each transaction belongs to one deployment, except the last, which may clean up revision counters or the lock
+    /// records (slots) of exclusive replicas. If one is rejected, the others therefore remain valid. The next pass does
+    /// the rest, and its view must have reached the index of the rejection. Empty if there is nothing to do.
     pub transactions: Vec<Transaction>,
     /// When to plan again if nothing changes earlier, on the clock of [`Facts::now`]. A lease or a timer expires at
     /// that point.
@@ -33,9 +33,9 @@ pub struct Plan {
 /// Plans all changes that the leader of `term` must make in this view. Pure and deterministic, and examines every
 /// deployment.
 ///
-/// The leader must plan again at [`Plan::again_at`], and after any change to a deployment, a node, a node's status,
-/// schedulability, marker or operation, a desired or observed replica, a volume copy, an exclusive slot or the
-/// [`Facts`].
+/// The leader must plan again at [`Plan::next_pass_at`], and after any change to a deployment, a node, a node's status,
+/// schedulability, `NodeMark` or drain or removal request, a desired or observed replica, a volume copy, an exclusive
+/// slot or the [`Facts`].
 pub fn plan(view: &View, term: u64, facts: &Facts) -> Plan {
     Planner::new().plan_with(view, term, facts)
 }
@@ -114,7 +114,8 @@ impl Planner {
             .map(|at_ms| facts.now + Duration::from_millis(at_ms.saturating_sub(facts.wall_ms)));
         plan.next_pass_at = plan.next_pass_at.into_iter().chain(timer).min();
         plan.transactions.extend(self.orphaned_counters.plan(view, term));
-        // A replica that is waiting for its slot has no record yet, and could acquire the slot in this same pass.
+        // Delete unused slots only in a pass without other changes. A replica that is waiting for its slot has no
+        // record yet, and could acquire the slot in this same pass.
         if plan.transactions.is_empty() {
             plan.transactions.extend(self.unused_slots.plan(view, term, facts));
         }
@@ -135,7 +136,8 @@ impl Planner {
                     became_unresponsive = true
                 }
                 Kind::NodeSchedulability => affects_all = true,
-                // Status details change often, but decisions depend only on the conditions derived from them.
+                // The entries in `NodeStatus::details` change often, so compare only the conditions derived from them,
+                // which are all that decisions depend on.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| {
                         status.map(|status| (status.state, status.conditions(), status.is_evicted()))

@@ -3,7 +3,8 @@
 //! A preview is a regular deployment with an additional [`Preview`] record. Its lifecycle has three phases:
 //!
 //! 1. An apply [confines](confine) the spec from its files, and writes the record with an expiry time. Each later
-//!    change is [validated](validate) against the original's current rules.
+//!    change is [validated](validate) against the current `previews` rules of the deployment that it copies (the
+//!    original).
 //! 2. `jaco delete`, or the leader at the expiry time, deletes the deployment and marks the record as ended.
 //! 3. Each node deletes the volumes that the preview created there, and notes that in the record. The leader then
 //!    deletes the record.
@@ -140,7 +141,7 @@ pub(crate) fn record_apply(
 ) -> Result<(), PreviewError> {
     let Some(marker) = &spec.preview else { return Ok(()) };
     let name = &spec.name;
-    // This node's clock may be behind.
+    // Use the cluster time if it is later, because this node's clock may be behind.
     let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(marker.ttl_ms);
     let preview = match view.preview(name) {
         Some(ended) if ended.has_ended => {

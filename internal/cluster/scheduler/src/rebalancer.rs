@@ -31,7 +31,7 @@ const MIN_RELIEF: f64 = 0.10;
 const MAX_TARGET_UTILIZATION: f64 = 0.75;
 const REPLICA_COOLDOWN: Duration = Duration::from_secs(600);
 const NODE_COOLDOWN: Duration = Duration::from_secs(120);
-/// The same skip is written to the audit log at most once per this period.
+/// The same reason for not moving a replica (a skip) is written to the audit log at most once per this period.
 const SKIP_COOLDOWN: Duration = Duration::from_secs(600);
 
 /// Why no replica is rescheduled, in the order of the checks. The audit log reports the check that came closest to
@@ -245,7 +245,7 @@ impl Rebalancer {
         let src = candidate.src.node;
         let dst = candidate.dst.node;
         let count = |node: NodeId| request.counts.get(&node).copied().unwrap_or(0);
-        // Spread rebalancing would undo a move that makes the spread worse.
+        // Avoid a move that spreads the service's replicas less evenly, because the planner would undo it.
         let keeps_placement = count(dst.id) < count(src.id)
             && (service.placement == Placement::Spread || count(src.id) == 1)
             && service.node_rules.spread_over.iter().all(|label| src.labels.get(label) == dst.labels.get(label));

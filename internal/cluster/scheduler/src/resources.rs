@@ -10,8 +10,8 @@ use jaco_types::{Amounts, CPUS, MEMORY, Placement, ReplicaDesired, ReplicaRole, 
 pub(crate) struct Reservation(Amounts);
 
 impl Reservation {
-    /// Returns the service's reservations. For a packed service, a limit is used in place of a missing reservation, so
-    /// that its replicas fill a node up to their limits.
+    /// Returns the service's reservations. With `placement: pack`, a limit is used in place of a missing reservation,
+    /// so that its replicas fill a node up to their limits.
     pub(crate) fn of(service: &ServiceSpec) -> Self {
         let declared = &service.container.resources;
         let if_packed = |limit: Option<u64>| if service.placement == Placement::Pack { limit } else { None };

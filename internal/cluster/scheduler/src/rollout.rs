@@ -8,21 +8,22 @@
 //! last one whose rollouts all completed, and the transition from it to the active revision is the *deployment update*.
 //! During an update, a service gets a [`Rollout`] record if it has something to verify: replicas with changed settings,
 //! or a newly published port. So does a service that worked before and has no replicas left, for example after a rename
-//! or while it sleeps. A service that is simply new gets no record.
+//! or while it is scaled to zero. A service that is simply new gets no record.
 //!
 //! Three components cooperate, and communicate only through records in the cluster state:
 //!
 //! 1. **The scheduler** on the leader sets the pace. It gives a batch of `parallelism` serving replicas the new spec, a
-//!    new generation and a [`HealthVerification`](jaco_types::HealthVerification), which requests health verification. The next batch starts when
-//!    no verification is in progress, `delay` has passed, and the service's dependencies are ready. A replica that is
-//!    not serving is replaced immediately, because that costs no capacity. Neither happens during a pause, or while the
-//!    service waits for a *migration*: a `pre_deploy` job, or a dependency that must complete.
-//! 2. **The runtime** on the replica's node performs the verification (see the planning code of `jaco-runtime`). The
-//!    new container must become healthy, serve for `monitor` and, if it has no health check, accept connections on the
-//!    ports of its routes. Until then, the replica's observation reports the verification as open or failed. With
-//!    `start-first`, the old container serves until the verification passes. With `stop-first`, it stops before the new
-//!    one starts. That is the default for a stateful service, and the only order for a service whose containers cannot
-//!    overlap.
+//!    new generation (the number that makes a node create a new container) and a
+//!    [`HealthVerification`](jaco_types::HealthVerification), which requests health verification. The next batch starts
+//!    when no verification is in progress, `delay` has passed, and the service's dependencies are ready. A replica that
+//!    is not serving is replaced immediately, because that costs no capacity. Neither happens during a pause, or while
+//!    the service waits for a *migration*: a `pre_deploy` job, or a dependency that must complete.
+//! 2. **The daemon** on the replica's node performs the verification (see the planning code of `jaco-runtime`). The new
+//!    container must become healthy, serve for `monitor` and, if it has no health check, accept connections on the
+//!    ports of its routes. Until then, the replica's status record (its *observation*) reports the verification as open
+//!    or failed. With `start-first`, the old container serves until the verification passes. With `stop-first`, it
+//!    stops before the new one starts. That is the default for a stateful service, and the only order for a service
+//!    whose containers cannot overlap.
 //! 3. **The API** reports the outcome to clients: waiting, reached or failed (`render/outcome.rs` in `jaco-api`). It
 //!    only reads the records, so interrupting `jaco apply --wait` does not affect a rollout.
 //!
@@ -40,7 +41,7 @@
 //! - A *failure* is a ratio of failed verifications above `max_failure_ratio`, a new port that no node can open, or a
 //!   route above its `max_5xx`. `failure_action` selects whether to abort, pause or continue. A failed `pre_deploy` job
 //!   aborts regardless of `failure_action`. A changed dependency that cannot start aborts the waiting rollouts that
-//!   have `rollback`.
+//!   have `failure_action: rollback`.
 //! - With `rollback`, a failure aborts only if the service worked before and the last stable revision exists and is not
 //!   the active one. Otherwise, the rollout stays in progress: the failed replicas keep retrying, and no further batch
 //!   starts.
@@ -71,7 +72,7 @@
 //!   which would then run with the older revision's privileges.
 //! - No changed service starts before the `pre_deploy` jobs have succeeded, unless they depend on it. A rollback does
 //!   not run these jobs, because an old migration does not know a newer schema. For the same reason, it skips one-shot
-//!   services that had completed.
+//!   services (those that run to completion) that had completed.
 //! - A replica that an apply removes is normally kept until the update completes, so that it is still running after an
 //!   abort. It is removed immediately if a new container may need its name, ports, reserved resources or data.
 //! - The last stable revision is never pruned, however many bad revisions follow it. Otherwise, a rollback would be

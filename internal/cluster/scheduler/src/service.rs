@@ -50,7 +50,7 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) awaits_migration: bool,
     /// Whether a route or a published port forwards to the service.
     pub(crate) receives_requests: bool,
-    /// See [`DeploymentUpdate::takes_over_traffic`].
+    /// See [`DeploymentUpdate::takes_over`].
     pub(crate) takes_over_traffic: bool,
     /// All services of the deployment.
     pub(crate) services: &'a BTreeMap<ServiceName, ServiceSpec>,
@@ -108,7 +108,8 @@ impl ExistingReplica<'_> {
     }
 }
 
-/// Returns the observation of a desired replica, if it matches the record's generation and node.
+/// Returns a desired replica's observation (the state that its node has reported), if it matches the record's node and
+/// generation. The generation increases whenever the replica needs a new container.
 pub(crate) fn observed<'a>(view: &'a View, record: &ReplicaDesired) -> Option<&'a ReplicaObserved> {
     view.get::<ReplicaObserved>(record.id.as_str())
         .filter(|observed| observed.generation == record.generation && observed.node == record.node)
@@ -155,8 +156,8 @@ pub(crate) fn plan_service<'a>(
         .filter_map(|instance| instance.replica.as_ref())
         .filter(|replica| replica.stays)
         .map(|replica| replica.record.node);
-    // A replica from a lost node may use the capacity reserved by its standby, which is removed as soon as the replica
-    // is serving.
+    // A replica from a lost node may use the capacity reserved by its standby (the temporary extra container that
+    // serves in its place), which is removed as soon as the replica is serving.
     let has_lost_replica = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
     let reclaimable = if has_lost_replica { &standbys[..] } else { &[] };
     let reclaimed: Vec<_> =
@@ -180,7 +181,8 @@ struct ServicePlanner<'a, 'i, 'p> {
     plan: ServicePlan<'a>,
     /// The number of missing replicas that must wait until an earlier container is gone.
     waiting: usize,
-    /// The indexes of the replicas that have an old copy on another node, or had one until this pass.
+    /// The indexes of the replicas that have an old copy (a container that keeps serving during a move) on another
+    /// node, or had one until this pass.
     moving: BTreeSet<u32>,
     /// The number of replicas found on each node so far. Counted only with `max_replicas_per_node`.
     replicas_per_node: BTreeMap<NodeId, u32>,
@@ -333,7 +335,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Returns the record for a replica that gets a new container on `node`. It has the active revision's settings
-    /// unless the rollout is frozen.
+    /// unless the rollout is frozen (see [`ServicePlanner::is_frozen`]).
     fn recreated_record(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) -> ReplicaDesired {
         let hostname = cluster.get(node).map_or_else(|| replica.record.hostname.clone(), |node| node.hostname.clone());
         if !replica.same_spec && self.is_frozen() {
@@ -363,7 +365,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Keeps a replica's container. If its settings match the active revision, its record is updated to that revision
-    /// and the current attempt.
+    /// and the deployment's current attempt number, which every apply and rollback increments.
     fn refresh(&mut self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) {
         if !replica.same_spec {
             self.plan.replicas.push(self.planned(cluster, Cow::Borrowed(replica.record), false));

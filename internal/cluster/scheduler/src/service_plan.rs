@@ -31,7 +31,8 @@ pub(crate) struct ServicePlan<'a> {
     /// Whether a standby replica or a spread rebalancing move is currently impossible, but a change elsewhere may make
     /// it possible.
     pub(crate) needs_another_pass: bool,
-    /// When the lease that one of the replicas is waiting for expires.
+    /// When another node's lease (its time-limited permission to run an exclusive replica) expires, if a replica is
+    /// waiting for that.
     pub(crate) lease_expires_at: Option<Duration>,
     /// When to plan again, on the wall clock.
     pub(crate) wake_at_ms: Option<u64>,
@@ -76,9 +77,10 @@ pub(crate) struct PlannedReplica<'a> {
     pub(crate) is_verifying: bool,
     /// Whether its container has started but has not passed its health check yet.
     pub(crate) awaits_health: bool,
-    /// Its state, if the observation matches the record's generation.
+    /// Its state, if the node's report (the observation) describes the container that the record requests.
     pub(crate) state: Option<ReplicaState>,
-    /// The error code of that state, if the observation matches the record's attempt.
+    /// The error code of that state, if the observation matches the record's attempt number, which every apply and
+    /// rollback increments.
     pub(crate) code: Option<ErrorCode>,
     /// Whether the observation is from the record's attempt rather than an earlier one.
     pub(crate) is_fresh: bool,
@@ -125,7 +127,7 @@ pub(crate) struct Put {
     pub(crate) placed: Option<NodeId>,
     /// The replica's old copy, which keeps serving on the old node.
     pub(crate) old_copy: Option<ReplicaDesired>,
-    /// The slot of an exclusive replica, if it changes.
+    /// The slot (lock record) of an exclusive replica, if it changes.
     pub(crate) slot: Option<ExclusiveSlot>,
 }
 

@@ -47,7 +47,7 @@ fn path_sharing_pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &
     all.filter_map(|(first, other)| Some((first, other, shared_path(first.1, other.1)?))).collect()
 }
 
-/// Returns the warnings that follow from the files alone, each with a key that identifies its subject.
+/// Returns the warnings that follow from the files alone, each with a key that identifies what it is about.
 fn manifest_warnings(spec: &DeploymentSpec) -> Vec<(String, String)> {
     let mut warnings = Vec::new();
     for ((name, first), (other_name, other), path) in path_sharing_pairs(spec) {
@@ -87,8 +87,8 @@ fn manifest_warnings(spec: &DeploymentSpec) -> Vec<(String, String)> {
     warnings
 }
 
-/// Warns about a volume or host path whose name contains the node placeholder but no replica index. Two replicas on the
-/// same node would share it.
+/// Warns about a volume or host path whose name contains `{{ .Node.Hostname }}` but not the replica index. Two replicas
+/// on the same node would share it.
 fn node_named_data_warning(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
     let has_multiple_replicas = service.replicas > 1 || service.autoscale.is_some();
     if !has_multiple_replicas

@@ -32,7 +32,7 @@ enum DataKind {
     /// A volume with the same name for all replicas.
     Volume,
     Anonymous,
-    /// A placeholder gives each replica its own volume or path.
+    /// A placeholder such as `{{ .Replica.Index }}` gives each replica its own volume or path.
     PerReplica,
     /// A host path, an external volume or a network share, which may be the same on all nodes.
     MaybeShared,
@@ -299,8 +299,8 @@ impl ServiceUpdate<'_> {
     }
 }
 
-/// Whether scaling down has removed all replicas that write to a copy. A service with 0 replicas counts as stopped, so
-/// its first replica is not considered removed.
+/// Whether scaling down has removed all replicas that write to a copy (a volume on one node). A service with 0 replicas
+/// counts as stopped, so its first replica is not considered removed.
 pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     let is_removed = |writer: &Writer| {
         let current = view.get::<Deployment>(writer.deployment.as_str()).zip(view.current_writer(writer, copy));

@@ -1,4 +1,4 @@
-//! Replaces the records of a removed node with a tombstone.
+//! Replaces the records of a removed node with a tombstone, the record of its removal.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
@@ -26,7 +26,8 @@ pub fn replace_with_tombstone(transaction: &mut Transaction, view: &View, node: 
     if view.version::<HostPaths>(&key).is_some() {
         transaction.delete::<HostPaths>(key.clone());
     }
-    // Delete the `NodeMark` even if the view has none, because the node's first write of it may be in flight.
+    // Delete the node's sequence number record (`NodeMark`) even if the view has none, because the node's first write
+    // of it may be in flight.
     if view.cluster().is_some_and(ClusterMeta::has_sequence_numbers) {
         transaction.delete::<NodeMark>(key.clone());
     }

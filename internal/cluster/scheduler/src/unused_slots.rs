@@ -1,5 +1,5 @@
-//! Deletes the slots (lock records) of exclusive replicas that no longer exist. Otherwise, every replica that was ever
-//! exclusive would leave a record in the cluster state.
+//! Deletes the slots (lock records) of exclusive replicas (which must never run twice) that no longer exist. Otherwise,
+//! every replica that was ever exclusive would leave a record in the cluster state.
 
 use std::collections::BTreeSet;
 

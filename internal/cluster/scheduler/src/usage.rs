@@ -17,7 +17,7 @@ pub struct Usage {
     pub responses: BTreeMap<String, RouteResponseStats>,
 }
 
-/// A route's response counts in the minutes before its deployment's current attempt, and since then.
+/// A route's response counts in the minutes before its deployment's last apply or rollback, and since then.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct RouteResponseStats {

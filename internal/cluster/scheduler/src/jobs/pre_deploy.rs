@@ -1,4 +1,4 @@
-//! Holds back the changed services of a deployment update until its `pre_deploy` jobs have succeeded.
+//! Holds back the changed services of a new revision until its `pre_deploy` jobs have succeeded.
 
 use std::collections::BTreeSet;
 

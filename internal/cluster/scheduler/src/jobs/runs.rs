@@ -81,7 +81,7 @@ impl JobPlanner<'_> {
         let is_canceled =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
-        // A `pre_deploy` run on a down node does not fail. A failure would abort the update, and the migration would be
+        // A `pre_deploy` run on a down node does not fail. A failure would abort the update, and the job would be
         // stopped halfway when its node returns.
         let is_lost = |replica: &ReplicaDesired| {
             let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.may_still_run(replica.node);
@@ -182,7 +182,8 @@ impl JobPlanner<'_> {
         is_name_taken.then(|| format!("the name {}, which is in use by a replica", run.replica))
     }
 
-    /// Returns a container that a run must not overlap with: a migration of its deployment, or another run of its job.
+    /// Returns a container that a run must not overlap with: a `pre_deploy` run of its deployment, or another run of
+    /// its job.
     fn blocking_container(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::UnfinishedContainer<'_>> {
         let view = self.input.pass.view;
         let all_runs = view.of_deployment::<Job>(&self.job.deployment).flat_map(|job| &job.runs);

@@ -1,4 +1,5 @@
-//! Deletes the records of a node that leaves the cluster, and replaces them with a tombstone.
+//! Deletes the records of a node that leaves the cluster, and replaces them with a tombstone, the record of its
+//! removal.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Deletes expired previews, and removes their records once their data is gone. Does no I/O.
+//! Deletes expired previews (temporary copies of a deployment), and removes their records once their data is gone. Does
+//! no I/O.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Confines a preview's spec, so that it shares nothing with other deployments except what the original allows.
-//! Does no I/O.
+//! Restricts the spec of a preview (a temporary copy of a deployment), so that it shares nothing with other deployments
+//! except what the original deployment's `previews` rules allow. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -131,7 +131,8 @@ fn isolate_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut 
                 }
                 // Docker would copy the image's files into an empty volume, even for a read-only mount.
                 (*read_only, *nocopy) = (true, true);
-                // A backup of the volume would run this command and rely on it instead of stopping the writers.
+                // Remove the `pre_backup` hook. A backup of the volume would run it and rely on it instead of stopping
+                // the writers.
                 container.hooks.pre_backup.clear();
             }
         }
@@ -191,8 +192,8 @@ fn isolate_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut
         }
     }
     for container in spec.services.values_mut().map(|service| &mut service.container) {
-        // The original has claimed this name. As an alias, it still resolves to this container for the preview's other
-        // services.
+        // Turn `container_name` into a network alias, because the original deployment already uses this name. As an
+        // alias, it still resolves to this container for the preview's other services.
         let alias = container.container_name.take();
         if alias.is_some() && container.networks.is_empty() && container.network_mode == NetworkMode::Networks {
             container.networks.extend(jaco_types::NetworkName::new("default").map(|key| (key, Default::default())));
@@ -222,7 +223,7 @@ pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
 fn enable_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
     let mut scale_to_zero = BTreeSet::new();
     for (name, service) in &spec.services {
-        // A service that exits by itself would run again on every wake-up.
+        // Skip a service that exits by itself, because it would run again on every wake-up.
         let may_exit = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_completion_of(name);
         if service.replicas > 0 && !may_exit && service.templates != Some(Templates::Peers) {
             scale_to_zero.insert(name.clone());

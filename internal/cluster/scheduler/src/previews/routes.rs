@@ -1,4 +1,4 @@
-//! Assigns a preview's routes their own domains. Does no I/O.
+//! Assigns separate domains to the routes of a preview (a temporary copy of a deployment). Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use jaco_types::{DeploymentSpec, Domain, Route, UserError};
 use super::rules_of;
 use crate::error::PreviewError;
 
-/// Moves each route to a subdomain of a domain that the original chose. Routes that have no such subdomain are omitted.
+/// Moves each route to a subdomain of `previews.domain` or, if that is not set, of the same domain in the original
+/// deployment. Routes that have no such subdomain are omitted.
 pub(super) fn assign_subdomains(
     view: &View,
     spec: &mut DeploymentSpec,
@@ -27,7 +28,8 @@ pub(super) fn assign_subdomains(
         let declared = &route.domain;
         let preview_domain = match &base {
             Some(base) if Some(declared) == primary.as_ref() => format!("{label}.{base}"),
-            // Use one level below the base, so that one wildcard DNS record and one certificate cover all routes.
+            // Use one level below the base (`previews.domain`), so that one wildcard DNS record and one certificate
+            // cover all routes.
             Some(base) => format!("{label}--{}.{base}", declared.as_str().split('.').next().unwrap_or_default()),
             None if original.routes.iter().any(|own| own.domain == *declared) => format!("{label}.{declared}"),
             None => {

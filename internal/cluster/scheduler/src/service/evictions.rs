@@ -1,4 +1,5 @@
-//! Reschedules replicas off an evicted node, or off a node on which their container cannot be created.
+//! Reschedules replicas off an evicted node (one that sends heartbeats but cannot serve traffic), or off a node on
+//! which their container cannot be created.
 //!
 //! This is best effort: a replica stays where it is unless a healthy node accepts it. Replicas with a writable mount
 //! and global replicas always stay.
@@ -73,8 +74,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Whether this replica must stay next to a stateful single-replica service of its deployment on this node. It may
-    /// be the only replica that can still reach that service. It may leave only if it is its own service's sole replica
-    /// and does not depend on the stateful service.
+    /// be the only replica that can still reach that service. The exception is a replica that is its own service's sole
+    /// replica and does not depend on the stateful service.
     fn must_stay_near_data(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
         let ServiceInput { view, deployment, services, name, spec, .. } = self.input;
         let dependencies = all_dependencies(services, name);

@@ -102,7 +102,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 ReplicaIndex::Index(_) => !is_global,
                 ReplicaIndex::Host(_) => is_global,
             };
-            // An update whose migration fails must leave everything unchanged.
+            // Keep surplus replicas until the migrations have succeeded, because an update whose migration fails must
+            // leave everything unchanged.
             let keeps_until_migrated =
                 self.input.awaits_migration && record.spec_hash != self.hash && self.input.spec.stopped.is_none();
             let has_no_eligible_node = is_global

@@ -29,8 +29,9 @@ enum MoveKind {
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Whether a replica stays on its node. An exclusive replica also stays on a lost node until its lease there
-    /// expires, and a migration stays until it is known to have exited.
+    /// Whether a replica stays on its node. An exclusive replica (one that must never run twice) also stays on a lost
+    /// node until that node's lease, its time-limited permission to run the replica, expires. A service that others
+    /// wait for, such as a migration, stays until it is known to have exited.
     pub(super) fn may_stay(
         &mut self,
         cluster: &Cluster<'_>,
@@ -94,7 +95,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return false;
         }
         let slot = self.input.view.get::<ExclusiveSlot>(record.id.as_str());
-        // Treat a replica without a slot as if its node owned one.
+        // Treat a replica without a slot (the lock record that names the only node that may run it) as if its node
+        // owned one.
         let assumed = ExclusiveSlot {
             replica: record.id.clone(),
             owner: record.node,
@@ -352,8 +354,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Returns the next spread rebalancing move, as the position of an instance and its new node. Moves happen one at a
-    /// time, only for start-first replicas, and only while the service is otherwise settled.
+    /// Returns the next move that evens out the service's replicas across nodes, as the position of an instance and its
+    /// new node. Moves happen one at a time, only for start-first replicas, and only while the service is otherwise
+    /// settled.
     pub(super) fn next_spread_move(
         &mut self,
         cluster: &Cluster<'_>,

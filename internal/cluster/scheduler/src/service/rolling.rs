@@ -28,8 +28,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.input.view.get(&service_key(&self.input.deployment.name, self.input.name))
     }
 
-    /// Returns the service's open rollout: the stored one, one that takes it over, or a new one. `records` lists the
-    /// service's replicas in all roles.
+    /// Returns the service's open rollout: the stored one (carried over to the active revision if necessary) or a new
+    /// one. `records` lists the service's replicas, including standby replicas and the old copies of moving replicas.
     pub(super) fn current_rollout(&self, cluster: &Cluster<'_>, records: &[&ReplicaDesired]) -> Option<Rollout> {
         let ServiceInput { deployment, update, name, spec, facts, .. } = self.input;
         let open = self.stored_rollout().filter(|stored| stored.is_open());
@@ -44,7 +44,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         let mut rollout = crate::deployment_update::new_rollout(deployment, name, spec, facts.wall_ms);
         // A later update that leaves a broken service unchanged did not break it, and must be able to become the last
-        // stable revision.
+        // stable revision (the last one whose rollouts all completed).
         let stays_broken = self.policy.failure_action == FailureAction::Continue
             && open.is_some_and(|open| open.target_hash == self.hash && open.has_failure() && open.step == 0);
         let worked = self.worked_without_replicas(records)
@@ -72,8 +72,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Whether the service worked in the last stable revision although no replica is left to prove it, because it was
-    /// renamed, is sleeping, or is in the middle of a stop-first move. Only a service that worked is rolled back after
-    /// a failure.
+    /// renamed, is scaled to zero, or is in the middle of a stop-first move. Only a service that worked is rolled back
+    /// after a failure.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
         let ServiceInput { deployment, update, name, spec, takes_over_traffic: takes_over, .. } = self.input;
         let last_stable_ran =
@@ -91,7 +91,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Returns the revision and spec hash for a replica that is created while the rollout is paused, or that the
-    /// autoscaler adds during a migration.
+    /// autoscaler adds while the service waits for a migration, such as a `pre_deploy` job.
     ///
     /// Returns `None` for a stateful replica, whose data the new version may already have converted.
     pub(super) fn last_stable_while_frozen(&self, instance: &Instance<'a>) -> Option<(u64, SpecHash)> {

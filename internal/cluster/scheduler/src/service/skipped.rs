@@ -1,4 +1,5 @@
-//! Plans a one-shot service that a rollback skips. No container is created for it.
+//! Plans a one-shot service (one that runs to completion, such as a migration) that a rollback skips. No container is
+//! created for it.
 
 use jaco_types::{Rollout, RolloutState};
 

@@ -1,4 +1,5 @@
-//! Starts standby replicas for the replicas of an unresponsive node, long before that node is declared down.
+//! Starts standby replicas (temporary extra containers, called spares in names and audit events) for the replicas of an
+//! unresponsive node, long before that node is declared down.
 //!
 //! The original replica is left alone, because a brief outage is often just a daemon restart. The replica may therefore
 //! run twice, so only services that do nothing but serve requests get standby replicas.
@@ -27,8 +28,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 self.delete(cluster, standby);
             } else if let Some(replica) = replica.filter(|replica| replica.same_spec && standby.spec_hash == self.hash)
             {
-                // Update the standby's revision and attempt, because clients wait until every container has reported
-                // the attempt of their change.
+                // Update the standby's revision and attempt number, which every apply and rollback increments. Clients
+                // wait until every container has reported the attempt number of their change.
                 let ReplicaDesired { revision, attempt, .. } = *replica.record;
                 let record = ReplicaDesired { revision, attempt, ..standby.clone() };
                 if record != *standby {
@@ -102,7 +103,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if !replica.is_serving || !node.is_reporting || is_shut_down(replica) {
             return true;
         }
-        // Keep the standby for an unstable node. Otherwise, it would start and stop with every loss of contact.
+        // Keep the standby for a node that has had repeated short outages (an unstable node). Otherwise, it would start
+        // and stop with every loss of contact.
         let can_substitute = standby.spec_hash == replica.record.spec_hash && standby.node != replica.record.node;
         if !can_substitute {
             return false;

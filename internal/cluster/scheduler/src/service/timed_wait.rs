@@ -1,7 +1,8 @@
-//! Reads and writes the timed wait in a rollout's record.
+//! Reads and writes the timed wait in a rollout's record: the `delay` between batches, or the monitoring of error rates
+//! after the last batch.
 //!
 //! The record has a single field for the start of either wait, and only the reason distinguishes them. The next leader
-//! may run another release, so the reason for [`TimedWait::ErrorRate`] is a stored format.
+//! may run another release, so the reason text for [`TimedWait::ErrorRate`] must not change.
 
 use jaco_types::Rollout;
 
