@@ -1,5 +1,5 @@
-//! Removes old backup sets from a directory. A partial set never displaces a complete set, or the last copy of a
-//! volume.
+//! Removes old backup sets from a directory. A partial set (one that lacks some data) never causes the removal of a
+//! complete set, or of the last backup of a volume.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,8 @@ fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
 
 /// Removes the sets that the new set has made obsolete, and returns how many there were.
 ///
-/// Only sets of the same cluster and kind as the new one count. Sets that appear newer come from a wrong clock, and are
-/// left alone.
+/// Considers only the sets that match the new one in cluster ID and in `has_volumes`. Sets that appear newer come from
+/// a wrong clock, and are left alone.
 pub fn remove_old(directory: &Path, new: &Path, new_index: &Index, keep: usize) -> io::Result<usize> {
     let mut sets = list(directory)?;
     sets.retain(|(path, index)| {

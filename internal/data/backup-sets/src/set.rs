@@ -34,7 +34,7 @@ pub struct Index {
 /// The archive of one volume copy.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedVolume {
-    /// The volume name that commands accept.
+    /// The volume name as `jaco volume list` shows it, such as `shop/uploads`.
     pub volume: String,
     /// The hostname of the volume's node.
     pub node: String,
@@ -81,7 +81,7 @@ pub fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
 pub fn set_dirs(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let is_set = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // A set that an operator renamed is kept indefinitely.
+        // Skip a set that an operator renamed, so that it is kept indefinitely.
         let has_set_name = name
             .strip_prefix(PREFIX)
             .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));

@@ -11,7 +11,7 @@ use crate::error::{AccessError, AddressError};
 
 const MIN_BUCKET_BYTES: usize = 3;
 const MAX_ADDRESS_BYTES: usize = 1024;
-/// The credentials are stored in a single record.
+/// The size is limited because the credentials are stored in a single record of the cluster state.
 const MAX_CREDENTIALS_BYTES: usize = 64 * 1024;
 /// Unless both are set, restic searches for credentials itself, including at the cloud metadata endpoint.
 const S3_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];

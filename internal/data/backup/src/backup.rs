@@ -1,8 +1,8 @@
-//! Coordinates one backup: copies the cluster state, has the nodes upload their volumes, and commits those uploads with
-//! the cluster state snapshot.
+//! Coordinates one backup: copies the cluster state, has the nodes upload their volumes, and finally uploads a snapshot
+//! of the cluster state that lists those uploads, which makes them valid.
 //!
 //! The volumes that a deployment's services use are crash-consistent, even across nodes: no node unfreezes its
-//! containers until all have finished copying. A node that fails is dropped, and the backup continues with the others.
+//! containers until all have finished copying. If a node fails, the backup continues without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,12 +25,14 @@ use crate::{Backups, Report, added_bytes, cluster_key, copies, join_errors, rest
 
 /// Batch size for volumes that no service uses. Jobs may have left hundreds of them.
 const UNUSED_BATCH_SIZE: usize = 16;
-/// How many times the nodes try to find a moment at which none of them runs a job.
+/// Maximum number of attempts to quiesce the volumes on all nodes at the same time. A volume is quiesced (*settled* in
+/// the code) while no job runs on it and no container can start or stop on it.
 const MAX_ATTEMPTS: usize = 3;
-/// A staging copy older than this is synced again first, to keep the freeze short.
+/// A staging copy (the local copy of a volume that restic reads) older than this is synced again before the containers
+/// are frozen, to keep the freeze short.
 const STAGING_FRESH_PERIOD: Duration = Duration::from_secs(1);
 
-/// The result of a run for one subject.
+/// The backup result for the cluster state, or for one deployment's volumes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outcome {
     pub(crate) errors: Vec<UserError>,
@@ -38,7 +40,7 @@ pub(crate) struct Outcome {
     pub(crate) duration: Duration,
     pub(crate) frozen_ms: u64,
     pub(crate) added_bytes: u64,
-    /// The numbers of the parts that were uploaded.
+    /// The IDs of the uploaded parts. There is one part per node and consistency group.
     pub(crate) parts: Vec<u32>,
 }
 
@@ -52,7 +54,7 @@ impl Outcome {
     }
 }
 
-/// Volume copies of one deployment that are captured at the same point in time, by node.
+/// A deployment's volumes that are captured at the same point in time, by node.
 type ConsistencyGroup<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
 
 fn consistency_groups<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<ConsistencyGroup<'v>> {
@@ -77,7 +79,7 @@ fn has_pre_backup(view: &View, name: &DeploymentName) -> bool {
     services.any(|service| !service.container.hooks.pre_backup.is_empty())
 }
 
-/// Runs one backup and returns the outcome for each subject.
+/// Runs one backup and returns the outcome for the cluster state and for each deployment.
 ///
 /// Errors: only failures of the entire run.
 pub(crate) async fn back_up(
@@ -135,7 +137,7 @@ pub(crate) async fn back_up(
         backups.write(&access, &Command::Forget(run_backups.map(|backup| backup.snapshot).collect()), &|_| {}).await?;
     }
     let part_errors = || outcomes.values().flat_map(|outcome| outcome.errors.iter().cloned());
-    // A part's error may be the root cause, for example when the repository is full.
+    // Include the errors of the volume uploads, which may show the root cause, such as a full repository.
     let output =
         sent.map_err(|error| join_errors([error.clone()].into_iter().chain(part_errors())).unwrap_or(error))?;
     store_outcome.added_bytes = added_bytes(&output);
@@ -180,7 +182,8 @@ impl<'a> BackupRun<'a> {
         outcome: &mut Outcome,
     ) {
         if has_pre_backup(self.view, name) {
-            // A repository error aborts the run immediately, which would interrupt a dump.
+            // Wait until the repository has proved writable. A repository error aborts the run immediately, which would
+            // interrupt a running `pre_backup` hook, such as a database dump.
             self.is_writable.wait().await;
         }
         let mut parts = Vec::new();
@@ -214,7 +217,8 @@ impl<'a> BackupRun<'a> {
         let waits = parts.len() > 1;
         let must_catch_up = waits || staged_at.elapsed() > STAGING_FRESH_PERIOD;
         for _ in 0..if must_catch_up { MAX_ATTEMPTS } else { 0 } {
-            // The node that finished first has stale copies by now, and has allowed jobs to start again.
+            // The staging copies of the node that finished first are stale by now, and its volumes are no longer
+            // quiesced. Sync and quiesce again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
             let started = Instant::now();
             self.step(&mut parts, outcome, |_| Order::Settle(Default::default())).await;

@@ -16,7 +16,7 @@ use crate::restic::ResticOutput;
 
 const FORMAT: &str = "jaco-format=1";
 /// Marks a new snapshot that could not be restored. The snapshot is treated as absent, but a damaged cluster state
-/// snapshot still confirms its parts.
+/// snapshot still makes the parts that it lists valid.
 pub(crate) const DAMAGED_TAG: &str = "jaco-damaged";
 
 /// An entry of `restic snapshots --json`.
@@ -55,7 +55,7 @@ pub(crate) struct Catalog {
     pub(crate) backups: Vec<Backup>,
     /// The parts of failed or unfinished runs, each with its timestamp.
     pub(crate) unconfirmed: Vec<(String, u64)>,
-    /// The creating deployments recorded in the tags, by snapshot and then by volume.
+    /// The deployment that created each volume according to the tags, by snapshot and then by volume.
     creators: BTreeMap<String, BTreeMap<String, DeploymentName>>,
     /// See [`ResticOutput::omission`].
     omission: Option<String>,
@@ -141,7 +141,7 @@ impl Tags {
         self.with(own.into_iter().chain(volumes.iter().map(volume_tag)))
     }
 
-    /// For each deployment, `parts` gives whether its backup is complete, and the numbers of the parts that succeeded.
+    /// For each deployment, `parts` gives whether its backup is complete, and the IDs of the parts that succeeded.
     pub(crate) fn for_cluster_state<'a>(
         &self,
         is_complete: bool,
@@ -224,8 +224,8 @@ impl Catalog {
         Ok(Catalog { backups, unconfirmed, creators: creators.collect(), omission: listing.omission })
     }
 
-    /// Errors: `repository_unavailable` if the listing omits snapshots. The parts of an unlisted cluster state snapshot
-    /// would appear abandoned.
+    /// Errors: `repository_unavailable` if the listing omits snapshots. If a cluster state snapshot is omitted, its
+    /// parts would look like the leftovers of a failed run.
     pub(crate) fn check_complete(&self) -> Result<(), BackupError> {
         self.omission.clone().map_or(Ok(()), |cause| Err(BackupError::IncompleteList { cause }))
     }
@@ -261,7 +261,7 @@ impl Catalog {
     }
 }
 
-/// Parses a cluster state snapshot, and removes the parts that it confirms from `parts`.
+/// Parses a cluster state snapshot, and removes the parts that it lists from `parts`.
 fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
     let run = store.value("backup")?;
     let is_complete = store.value("store")? == "whole" && !store.is_damaged();

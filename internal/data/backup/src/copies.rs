@@ -1,5 +1,7 @@
-//! Selects the volume copies that a backup must include, and matches backed-up volumes to copies. A copy is one node's
-//! instance of a volume. Does no I/O.
+//! Selects the volume copies that a backup must include, and matches backed-up volumes to copies. Does no I/O.
+//!
+//! A *copy* is one node's instance of a volume. It is *lost* if its node is down or was removed. Its *writers* are the
+//! replicas that own its data, and its *creator* is the deployment that created it.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +17,9 @@ use jaco_types::{
 
 use crate::catalog::{Catalog, SavedDeployment};
 
-/// Returns the valid copies that hold cluster-managed data, including those excluded from backups. Preview data is
-/// disposable and is skipped.
+/// Returns the copies that have been written to, except those that are external or that another copy has superseded.
+/// Includes copies that the backup settings exclude. Skips the disposable data of previews (temporary copies of a
+/// deployment).
 pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
     view.list::<VolumeCopy>().filter(move |copy| has_data(view, copy))
 }
@@ -37,7 +40,8 @@ pub(crate) fn to_back_up<'v>(
 ) -> BTreeMap<&'v DeploymentName, Vec<&'v VolumeCopy>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
-        // The data on the other hosts of a global service is complete without this copy.
+        // A global service has independent data on each host, so the backup is complete without a host's copy that
+        // still awaits its restore.
         let is_redundant_per_host = copy.awaits_restore() && is_per_host(view, copy);
         if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_redundant_per_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
@@ -66,7 +70,7 @@ pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     !is_left_by_one_off && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
-/// Whether a replica has to wait if this copy is missing.
+/// Whether a replica cannot start while this copy is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(dependent_deployment(view, copy)) else { return false };
     spec.services.iter().any(|(name, service)| match copy.owner() {
@@ -130,7 +134,7 @@ pub(crate) fn find_saved<'a, T>(
         has_entry(copy, saved) || is_renamed
     };
     let score = |saved: &SavedVolume| {
-        // An anonymous volume that was restarted empty has a different Docker volume name.
+        // An anonymous volume that was replaced with an empty one has a different Docker volume name.
         if saved.volume != copy.volume && saved.source != copy.source {
             return None;
         }
@@ -175,8 +179,8 @@ pub(crate) fn find_in<'c>(
     Some(BackupMatch { deployment, revision: backup.revision, snapshot, saved })
 }
 
-/// Returns the copy's record with its creator changed to the only deployment that claims the volume, if the newest
-/// backup agrees. Use this only if the volume's label is unknown.
+/// Returns the copy's record with a corrected creator: the only deployment that still uses the volume name, if the
+/// newest backup has the volume under that deployment. Use this only if the volume's label is unknown.
 pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeCopy) -> Option<VolumeCopy> {
     let claimant = sole_claimant(view, copy)?;
     let all = catalog.backups.iter().flat_map(|backup| &backup.deployments);
@@ -261,8 +265,8 @@ fn claimed_after_backup(view: &View, name: &DeploymentName, saved: &SavedVolume)
     are_all_retained && !earlier.any(|revision| spec_creates_volume(&revision.spec, &saved.volume))
 }
 
-/// Explains whether the outdated copy on `host` is newer than a backup. Only the audit log records when a move started,
-/// and it may no longer have the event.
+/// Returns a note that helps the operator decide whether the outdated copy that a move left on `host` is newer than a
+/// backup. Only the audit log records when a move started, and it may no longer have the event.
 pub(crate) fn move_time_note(view: &View, copy: &VolumeCopy, host: &str, saved_at_ms: u64) -> String {
     let saved = crate::time_text(saved_at_ms);
     let last_move = view.audit().rfind(|event| {
@@ -276,7 +280,8 @@ pub(crate) fn move_time_note(view: &View, copy: &VolumeCopy, host: &str, saved_a
     format!("The backup is from {saved}{times}. If the move finished after the backup, the copy on {host} is newer")
 }
 
-/// Returns a note about the first of these nodes that has a diverged copy.
+/// Returns a note about the first of these nodes that has a diverged copy: one that was replaced, but holds writes that
+/// no other copy has.
 pub(crate) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) -> Option<String> {
     let (node, writes) =
         nodes.iter().find_map(|node| Some((*node, view.copy_on(&lost.volume, *node)?.divergence()?)))?;

@@ -19,7 +19,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn correct_records(backups: &Backups) -> Result<Labels, UserError> {
     let view = backups.current_view().await?;
     let should_query = |node: &&Node| {
-        // On a node that was restored from a snapshot, the labels are as old as the data.
+        // Ignore the labels of a node that was restored from a disk snapshot, because they are as old as its data.
         let is_current = !view.is_lost(node.id) && !view.awaits_data_acceptance(node.id);
         is_current && view.on_node::<VolumeCopy>(node.id).any(has_label)
     };

@@ -1,5 +1,8 @@
 //! Implements `jacod restic-helper`, which runs restic or an SFTP server for the daemon. All code here is blocking.
 //!
+//! If the repository is a directory on another node, restic reaches that node's SFTP server through a *tunnel*: the
+//! daemons relay the SFTP data between their helpers.
+//!
 //! The request arrives on standard input, so that no secret appears in a container's configuration or in process
 //! arguments. The child process is terminated when that input closes, including when the daemon dies.
 
@@ -136,7 +139,8 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
         sync_fn(directory)?()?;
     }
     output.send(Kind::Exited, &code.to_be_bytes())?;
-    // Docker drops the last output if the helper exits while input is still in flight.
+    // Wait for the input to close, because Docker drops the last output if the helper exits while input is still in
+    // flight.
     events.recv().ok();
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Implements `jaco backup init`, which sets up the cluster's backup repository.
 //!
-//! The repository has two keys. One is the recovery key itself, so that restic alone can open the repository. The other
-//! is the cluster's password, which is derived from the recovery key because the cluster never stores that key.
+//! The repository has two keys. One is the recovery key that `jaco cluster init` prints, so that restic alone can open
+//! the repository. The other is the cluster's password, which is derived from the recovery key because the cluster
+//! never stores that key.
 
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::{self, part_order::Order};
@@ -50,7 +51,7 @@ pub(crate) async fn init(
     let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same_repository);
 
     report("repository", "opening", 0);
-    // The configured repository may be missing only because its disk is not mounted.
+    // Recreate the configured repository only with `--anew`. It may be missing only because its disk is not mounted.
     let may_create = !is_recorded || request.anew;
     let Opened { key_hint, is_new } = open_or_create(backups, &access, &key, may_create).await?;
     access.secrets.key_hint = key_hint;

@@ -1,4 +1,5 @@
-//! Starts restic helpers and manages the daemon's end of their streams.
+//! Starts the helper processes that run restic (`jacod restic-helper`), and manages the daemon's end of their standard
+//! input and output.
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;

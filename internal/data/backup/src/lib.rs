@@ -57,7 +57,8 @@ pub use restic::{
 };
 pub use status::{status, volumes};
 
-/// Progress callback. Takes the subject, the current activity, and the bytes processed so far.
+/// Progress callback. Takes the name of what is being processed (such as a deployment), the current activity, and the
+/// bytes processed so far.
 type Report<'a> = &'a (dyn Fn(&str, &str, u64) + Sync);
 
 /// Client for calls to other nodes.
@@ -112,7 +113,7 @@ struct Inner {
     /// Held while this node coordinates a task.
     task_lock: tokio::sync::Mutex<()>,
     /// Read-locked by each restore that this node coordinates. Restores take no repository lock, so a prune checks this
-    /// lock on every node instead.
+    /// in-memory lock on every node instead.
     restores: tokio::sync::RwLock<()>,
     calls: TaskTracker,
 }
@@ -137,7 +138,8 @@ impl Backups {
 
     /// Serves `Backups.Change`.
     pub async fn change(&self, request: &v1::ChangeBackupsRequest, actor: &str) -> Result<(), UserError> {
-        // A change that appears to be a no-op is not proposed, so the view must be current.
+        // Catch up with the leader first. A change is skipped if it appears to be a no-op, which stale settings could
+        // wrongly suggest.
         self.current_view().await?;
         let plan = |view: &View| settings::change(view, request, actor, self.now_ms());
         update(&*self.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)

@@ -1,8 +1,9 @@
 //! Determines which deployment owns a volume's data when two deployments may use the same volume name. Does no I/O.
 //!
-//! Placeholders can give two deployments the same volume name. A node creates the volume for the first of them, the
-//! **creator**, labels it accordingly, and denies it to the other unless that one declares it external. The scheduler
-//! does not see labels, so the copy's record lists writers from both deployments and may name the wrong creator.
+//! Placeholders (template expressions in a volume's `name`) can give two deployments the same volume name. A node
+//! creates the volume for the first of them, the **creator**, labels it accordingly, and denies it to the other unless
+//! that one declares it external. The scheduler does not see labels, so the volume's record in the cluster state lists
+//! replicas of both deployments as its *writers*, and may name the wrong creator.
 //!
 //! The label is the only proof, and it is lost with its node. Therefore:
 //!
@@ -10,10 +11,11 @@
 //!    volume is backed up under its [`owning_deployment`], which is derived from the creator.
 //! 2. The snapshot has a creator tag for each volume whose label confirmed its record.
 //! 3. A restore uses that tag, or else the label that the node reports.
-//! 4. Without either, a deployment owns the volume only if no other deployment claims it. Otherwise its [`Ownership`]
-//!    is unknown, and it is not restored.
-//! 5. A recorded creator that no longer uses the name does not compete with the only other writer, if the newest backup
-//!    has the volume under that writer. See [`crate::copies::corrected_by_backup`].
+//! 4. Without either, a deployment owns the volume only if the records name no other deployment as its creator, or as a
+//!    writer that declares the volume. Otherwise its [`Ownership`] is unknown, and it is not restored.
+//! 5. There is one exception to rule 4. The recorded creator is ignored if it no longer uses the name, only one other
+//!    deployment writes to the volume, and the newest backup has the volume under that deployment. See
+//!    [`crate::copies::corrected_by_backup`].
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,7 @@ use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 /// The ownership of a volume's data, from one deployment's point of view.
 #[derive(Debug)]
 pub(crate) enum Ownership {
-    /// The deployment created the volume, or may use its creator's volume.
+    /// The deployment created the volume, or may use it as an external volume.
     Owned,
     /// Another deployment created the volume.
     Foreign { creator: DeploymentName },

@@ -1,4 +1,5 @@
-//! Executes this node's part of a backup, restore or restore test, following the coordinator's commands.
+//! Executes this node's part (its share of the work) of a backup, restore or restore test, following the commands of
+//! the coordinating node.
 //!
 //! Invariant: if the command stream ends early, no volume is changed and no service stays stopped or frozen.
 
@@ -20,8 +21,8 @@ use crate::Backups;
 use crate::error::PartError;
 use crate::restic::Command;
 
-/// How long volumes stay settled while another node copies or waits for a job. It is short because no container can
-/// start or stop while its volumes are settled.
+/// Maximum time that volumes stay quiesced (*settled*) while another node copies or waits for a job. It is short
+/// because no container can start or stop on a quiesced volume.
 pub(crate) const SETTLED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node's end of the streaming call for a part.
@@ -57,7 +58,7 @@ pub(crate) async fn execute(
     let mut commands = CommandStream { commands, output };
     let first = commands.next().await?;
     let view = backups.current_view().await?;
-    // Duplicating a copy needs no repository.
+    // Do not fail yet if the repository is inaccessible, because duplicating a local copy does not need it.
     let access = backups.access(&view);
     drop(view);
     let reached = match first {

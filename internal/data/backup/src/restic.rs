@@ -1,4 +1,4 @@
-//! Defines the restic commands that JACO uses, and runs them in a helper.
+//! Defines the restic commands that JACO uses, and runs them in a helper process (`jacod restic-helper`).
 
 mod arguments;
 pub(crate) mod failure;

@@ -2,8 +2,9 @@
 //! (a new one next to the original, created with `--as`).
 //!
 //! All of a deployment's volumes are downloaded before any of its services stops. No volume is replaced until all
-//! services that use them have stopped and all volumes are unpacked. A lost copy stays recorded as the valid one until
-//! its replacement is complete, so its replicas wait until then.
+//! services that use them have stopped and all volumes are unpacked. A *copy* is one node's instance of a volume, and
+//! is *lost* if that node is down or was removed. A lost copy stays recorded as the valid one (the one that containers
+//! may use) until its replacement is complete, so its replicas wait until then.
 
 mod new_node;
 mod plan;
@@ -90,7 +91,8 @@ impl Restore<'_> {
         let backups = self.backups;
         let request = self.request;
         let report = reporter(output);
-        // A prune is recorded before it queries the nodes, so at least one of the two operations sees the other.
+        // Take the lock before checking for a running prune. A prune does the reverse: it is recorded before it checks
+        // the nodes' locks. At least one of the two operations therefore sees the other.
         let _no_prune = backups.0.restores.read().await;
         let view = backups.current_view().await?;
         let catalog = if request.from_copies {
@@ -275,7 +277,8 @@ impl Restore<'_> {
         self.commit(|view| adopt_restored_copies(view, &restored, self.requester.identity.as_str()).map(Some)).await
     }
 
-    /// Plans and commits a transaction on a view that includes the nodes' reports.
+    /// Catches up with the leader, so that the view includes what the nodes have reported, and then plans and commits a
+    /// transaction.
     async fn commit(
         &self,
         plan: impl FnMut(&View) -> Result<Option<Transaction>, UserError> + Send,
@@ -304,7 +307,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Marks the restored copy as valid. The copy on a node that may come back becomes a diverged copy.
+    /// Marks the restored copy as valid. If the lost node may come back, its copy is marked as diverged: it is kept,
+    /// because it may hold writes that the backup lacks.
     async fn mark_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         let plan = |view: &View| {
             let new_copy = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
@@ -323,8 +327,8 @@ impl Restore<'_> {
     }
 }
 
-/// Returns the copies that hold data, each with the creator from its label or else from its newest backup. A dry run
-/// must not write, so the stored records stay unchanged until the next backup.
+/// Returns the copies that hold data, each with the deployment that created it according to its label, or else to its
+/// newest backup. A dry run must not write, so the stored records stay unchanged until the next backup.
 fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<VolumeCopy> {
     let correction = |copy: &VolumeCopy| match labels.creator(&copy.volume, &node_name(view, copy.node)) {
         Some(_) => labels.correction(view, copy),

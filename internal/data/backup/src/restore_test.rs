@@ -64,13 +64,14 @@ pub(crate) async fn run_restore_test(
     if !newest.is_complete {
         errors.push(BackupError::LacksImage.into());
     }
-    // The first error determines the `reason` detail, and later backups need to know about damage.
+    // Put errors about repository damage first. The first error determines the `reason` detail, from which later
+    // backups learn of the damage.
     errors.sort_by_key(|error| !is_damage(error));
     join_errors(errors).map_or(Ok([lines, not_saved].concat()), Err)
 }
 
-/// Test-restores what a run just uploaded, and tags the damaged snapshots. Returns the subjects that could not be
-/// restored, each with its error.
+/// Test-restores what a run just uploaded, and tags the damaged snapshots. Returns what could not be restored (the
+/// cluster state, or a deployment's volumes), each with its error.
 ///
 /// restic does not upload data that the repository index already lists, so a new backup may reference damaged data.
 pub(crate) async fn verify_run(

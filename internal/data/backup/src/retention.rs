@@ -1,9 +1,9 @@
 //! Applies the retention policy to select the snapshots to delete. Does no I/O.
 //!
 //! Invariants:
-//! - A partial backup never displaces a complete backup, or the last backup of a volume.
-//! - The passage of time alone deletes nothing. Only periods that have a backup count, so a deleted deployment's
-//!   backups are kept.
+//! - A partial backup never causes the deletion of a complete backup, or of the last backup of a volume.
+//! - The passage of time alone deletes nothing. The policy counts only the periods (such as days) that have a backup,
+//!   so a deleted deployment's backups are kept.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ use jiff::tz::TimeZone;
 use crate::catalog::Catalog;
 use crate::copies;
 
-/// How long a part without a cluster state snapshot is kept. It may belong to a run that is still in progress, for
-/// example in a restored cluster.
+/// How long a volume snapshot (a *part*) is kept if no cluster state snapshot lists it. It may belong to a run that is
+/// still in progress, for example in a restored cluster.
 const UNCONFIRMED_TTL_MS: u64 = 2 * 24 * 3600 * 1000;
 
 /// The properties of a backup that the retention policy considers.
@@ -71,8 +71,8 @@ fn kept_parts<'c>(
     // A volume that was excluded or lost with its node is in no newer backup. Keep its last backup as long as its
     // record exists.
     for copy in copies::with_data(view) {
-        // A restore rejects a backup whose creator is uncertain, but it may be the only backup, and restic can still
-        // read it.
+        // Also keep a backup for which it is uncertain which deployment created the volume. A restore rejects it, but
+        // it may be the only backup, and restic can still read it.
         for name in copy.writers.iter().map(|writer| &writer.deployment).chain([&copy.deployment]) {
             let last = catalog.backups_of(name).find_map(|saved| copies::find_in(view, copy, name, saved));
             kept.extend(last.map(|found| found.snapshot));
@@ -86,7 +86,8 @@ fn kept_parts<'c>(
 
 /// `backups` is sorted newest first. The policy is also applied to the complete backups on their own.
 fn kept_positions(backups: &[Candidate], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
-    // A timestamp in the future comes from a wrong clock. Such a backup is kept, and displaces no other.
+    // A timestamp in the future comes from a wrong clock. Such a backup is kept, and does not count toward the policy's
+    // limits.
     let (future, past): (Vec<_>, Vec<_>) =
         backups.iter().copied().enumerate().partition(|(_, candidate)| candidate.time_ms > now_ms);
     let complete = Vec::from_iter(past.iter().copied().filter(|(_, candidate)| candidate.is_complete));

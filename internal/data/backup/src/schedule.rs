@@ -7,7 +7,8 @@ use crate::copies;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
-/// Allows for a task waiting behind another. Twice the duration of its last run is added to this.
+/// The delay after which a due task counts as overdue. It allows for waiting behind another task. Twice the duration of
+/// the task's last run is added to it.
 const OVERDUE_AFTER_MS: u64 = 30 * MINUTE_MS;
 
 /// Returns the default restore test schedule. Backups never read stored data back, so nothing else detects bit rot.
@@ -15,7 +16,8 @@ pub(crate) fn weekly_restore_test() -> Schedule {
     Schedule { cron: "0 5 * * 0".to_owned(), time_zone: "UTC".to_owned() }
 }
 
-/// The schedule and last result of one subject.
+/// The schedule and last result of one task: the backup of the cluster state or of a deployment, the restore test, or
+/// the prune.
 #[derive(Debug, Clone)]
 pub(crate) struct Timing<'v> {
     pub(crate) subject: BackupSubject,
@@ -89,7 +91,7 @@ impl Timing<'_> {
     }
 }
 
-/// Returns the subjects of the next run, or none if nothing is due. Due backups run together, and take priority.
+/// Returns the tasks of the next run, or none if nothing is due. Due backups run together, and take priority.
 pub(crate) fn due(view: &View, settings: &BackupSettings, now_ms: u64) -> Vec<BackupSubject> {
     if settings.is_paused {
         return Vec::new();

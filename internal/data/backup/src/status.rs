@@ -12,7 +12,7 @@ use crate::schedule::{Timing, timings};
 
 /// Returns the backup status of all deployments or of one, or `None` if the cluster has no repository.
 ///
-/// If `is_scoped` is set, the caller may see only the deployments in the view.
+/// If `is_scoped` is set, the caller's token is restricted to certain deployments, and `view` contains only those.
 pub fn status(view: &View, deployment: Option<&str>, is_scoped: bool, now_ms: u64) -> Option<v1::BackupStatus> {
     let settings = view.get::<BackupSettings>(CLUSTER_KEY)?;
     let is_shown = |timing: &Timing<'_>| match timing.subject.deployment() {
@@ -110,7 +110,8 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_scoped: bool, now_ms:
     }
 }
 
-/// Returns the last error. A scoped caller sees only its code, because the message may name the repository.
+/// Returns the last error. A caller whose token is restricted to certain deployments sees only its code, because the
+/// message may name the repository.
 fn last_error(timing: &Timing<'_>, is_scoped: bool) -> Option<String> {
     let failure = timing.result?.failure.as_ref()?;
     Some(if is_scoped { format!("{}; details require the admin role", failure.code) } else { failure.message.clone() })

@@ -217,7 +217,8 @@ async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
     loop {
         checks.tick().await;
         let view = store.view();
-        // A leader that briefly lacks confirmation from a quorum may still be the leader.
+        // Check for a successor instead of for confirmed leadership, because a leader that briefly lacks confirmation
+        // from a quorum may still be the leader.
         let has_successor =
             matches!(store.leadership(), Leadership::Follower { leader: Some(other) } if other != backups.parts().node);
         if view.term() > term || has_successor {

@@ -1,4 +1,4 @@
-//! Serves a directory on this node to restic on another node, by running OpenSSH's SFTP server in a helper.
+//! Serves a directory on this node to restic on another node, by running OpenSSH's SFTP server in a helper container.
 //!
 //! Any directory can be served, because `backup init` opens one before it is recorded. This gives a node no new access:
 //! it can already apply a deployment that bind-mounts any path.

@@ -122,7 +122,8 @@ impl Entry {
         }))
     }
 
-    /// Describes a project file. Timestamps are omitted, so that a fresh checkout has the same digest.
+    /// Describes a project file (one that `jaco apply` uploads for a bind mount). Timestamps are omitted, so that a
+    /// fresh checkout has the same digest.
     pub fn for_project_file(path: &Path, kind: EntryKind, metadata: &Metadata) -> Entry {
         let size = if kind == EntryKind::File { metadata.len() } else { 0 };
         Entry {

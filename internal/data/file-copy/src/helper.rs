@@ -1,4 +1,4 @@
-//! Serves the daemon's requests in the helper container.
+//! Serves `jacod`'s requests in the helper container, which accesses volumes as root on its behalf.
 //!
 //! The daemon sends a frame with a [`Request`], followed by a body. The helper responds with a body, followed by a
 //! frame with a [`Reply`]. It exits after an error, or when its input closes.
@@ -30,8 +30,8 @@ pub enum Operation {
     Clear,
     /// Deletes the directory's content, and unpacks the body into it.
     Fill,
-    /// Updates the directory from the project files in the body. Contains the previous result, unless the directory is
-    /// new.
+    /// Updates the directory from the project files in the body. Contains the result of the previous `Seed`, unless the
+    /// directory is new.
     Seed(Option<Seeded>),
     /// Writes the secrets in the body. Files directly in the root keep their inode, because containers mount them
     /// individually, so writing them is not atomic.
@@ -88,7 +88,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
         write_json(&mut output, &reply)?;
         output.flush()?;
         if reply.is_err() {
-            // Docker drops the reply if the helper exits while input is still in flight.
+            // Drain the input, because Docker drops the reply if the helper exits while input is still in flight.
             return io::copy(&mut input, &mut io::sink()).map(drop);
         }
     }

@@ -1,5 +1,5 @@
 //! Copies directory trees, preserving ownership and modes: to and from tar archives, into seeded volumes (those
-//! initialized from project files), and between nodes.
+//! initialized from project files, which `jaco apply` uploads), and between nodes.
 //!
 //! All code here is blocking. The daemon has no permission to read volumes, so it runs [`helper::serve`] as root in a
 //! container that has no other writable mounts (docs/adr/0019).

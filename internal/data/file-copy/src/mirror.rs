@@ -26,7 +26,7 @@ use crate::sparse::extents;
 /// that the kernel spends on each page, so more threads help. A single file is not split across threads, because the
 /// kernel allows only one writer per file at a time.
 const LARGE_FILE_BYTES: u64 = 8 * BLOCK_SIZE;
-/// Leaves the remaining CPUs to the services.
+/// The thread limit, which leaves the remaining CPUs to the services.
 const MAX_THREADS: usize = 4;
 /// The coarsest timestamp granularity of file systems. A file that changed this recently may change again and keep its
 /// timestamp.

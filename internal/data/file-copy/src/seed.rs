@@ -1,4 +1,4 @@
-//! Updates a directory from project files, preserving changes that a container made.
+//! Updates a directory from project files (which `jaco apply` uploads), preserving changes that a container made.
 //!
 //! This is a three-way merge, as package managers do for configuration files. It compares three versions of each path:
 //! the one last shipped, the one on disk, and the new one.

@@ -28,7 +28,7 @@ impl PlannedMove {
         Ok(PlannedMove { planned: VolumeMove::plan(view, volume, from, &to)?, volume: volume.to_owned(), from, to })
     }
 
-    /// Rejects the move unless it would still be planned the same way.
+    /// Plans the move again from this view, and rejects it if the plan has changed.
     pub(crate) fn check(&self, view: &View) -> Result<(), UserError> {
         if PlannedMove::new(view, &self.volume, self.from, &self.to.hostname)?.planned == self.planned {
             return Ok(());
@@ -64,8 +64,8 @@ async fn resolve_outcome(store: &dyn Store, planned: &VolumeMove, identity: &str
         match update(store, Retry::default(), abort).await {
             Ok(_) if is_committed => return Ok(()),
             Ok(_) => return Err(MoveError::Aborted.into()),
-            // The source volume's state file makes the next daemon check with a leader before it starts a container
-            // there.
+            // Give up without knowing the outcome. This is safe because the source volume's state file is in the
+            // `Moved` phase: after a restart, `jacod` checks with a leader before it starts a container there.
             Err(UpdateError::Propose(ProposeError::Stopped | ProposeError::NodeRemoved)) => {
                 return Err(ProposeError::OutcomeUnknown.user_error());
             }

@@ -85,7 +85,7 @@ impl From<ReceiveError> for UserError {
     }
 }
 
-/// An error in selecting the volume that a restore writes to. `name` identifies a copy in command-line syntax.
+/// An error in selecting the volume that a restore writes to. `name` is a volume as written on the command line.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetError {
     /// The volume is named after its node, and this node's volume already holds data.
@@ -138,7 +138,7 @@ impl From<OwnedByOtherDeployment> for UserError {
     }
 }
 
-/// An error that prevents a backup with a freeze.
+/// An error that prevents `jaco volume backup --freeze`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error(

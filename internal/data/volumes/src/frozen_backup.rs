@@ -1,6 +1,7 @@
 //! Takes a point-in-time backup of volumes without stopping their services (docs/adr/0028).
 //!
-//! The archives are read from staging copies, so the freeze never waits for the client.
+//! Each volume is first copied to a local *staging copy*, and its containers are frozen (paused) only while the last
+//! changes are copied. The archives are read from the staging copies, so the freeze never waits for the client.
 //!
 //! Invariant: nothing is sent unless the final sync pass of every volume finished within a single freeze.
 
@@ -14,7 +15,7 @@ use crate::node::Disk;
 use crate::output::Output;
 use crate::staging::Staging;
 
-/// The options of a backup with a freeze.
+/// The options of `jaco volume backup --freeze`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FrozenBackup {
     other_volumes: Vec<String>,

@@ -7,11 +7,13 @@
 //! # Records, state files and locks
 //!
 //! - The **record** ([`jaco_types::VolumeCopy`], in the cluster state from feature level 7) determines which copy is
-//!   authoritative. A copy is a volume on one node. It is *valid*, *outdated* or *diverged*, may be *written*, and
-//!   lists the replicas that it belongs to. The scheduler places a replica on the node with its valid copy. The runtime
-//!   checks the record again before each start, because a move may have overtaken the scheduler's plan.
-//! - The **state file** is a file that the runtime keeps for each volume. It describes what is on this disk, even if
-//!   the node's view of the cluster state is stale. It lists the project files that were unpacked there, and has one of
+//!   authoritative. A copy is a volume on one node. It is *valid* (containers may use it), *outdated* (another copy has
+//!   replaced it) or *diverged* (replaced, but with writes that no other copy has). The record also says whether the
+//!   copy has been *written* to, and lists the replicas that it belongs to. The scheduler places a replica on the node
+//!   with its valid copy. The node's reconciler (`jaco_runtime`) checks the record again before each container start,
+//!   because a move may have committed since the replica was placed.
+//! - The **state file** is a file that the node keeps for each volume. It describes what is on this disk, even if the
+//!   node's view of the cluster state is stale. It lists the project files that were unpacked there, and has one of
 //!   four phases:
 //!
 //!   ```text
@@ -22,9 +24,9 @@
 //!              confirmed the records, and that start makes it InUse
 //!   ```
 //!
-//! - A **lock** ([`VolumeLock`]) makes the runtime stop the containers on some volumes and keep them stopped, after waiting
-//!   for the jobs on them. It exists only in memory and is released when dropped, so a dead command cannot keep a
-//!   service down.
+//! - A **lock** ([`VolumeLock`]) makes the reconciler stop the containers on some volumes and keep them stopped, after
+//!   waiting for the jobs on them. It exists only in memory and is released when dropped, so a dead command cannot keep
+//!   a service down.
 //!
 //! # Moving a volume
 //!
@@ -69,15 +71,15 @@
 //!   the client disconnects.
 //! - Only one command at a time has a volume open. No restore or removal can therefore run between the steps on the
 //!   source node, or on the destination node while the call lasts.
-//! - A volume's label identifies its owner. Placeholders can give two deployments the same volume name, and the record
-//!   may then name the wrong one. A restore, a move and a preview cleanup therefore never touch a volume with another
-//!   deployment's label.
+//! - A volume's label identifies its owner. Placeholders (template expressions in a volume's `name`) can give two
+//!   deployments the same volume name, and the record may then name the wrong one. A restore, a move and a preview
+//!   cleanup therefore never touch a volume with another deployment's label.
 //!
 //! # Interrupted moves
 //!
 //! - Before step 7, because of the client, the network or a crash of either daemon: the source copy is still the valid
-//!   one. The lock is released, and the services continue with that copy. The destination's runtime empties a volume
-//!   that is still `Receiving`. A volume that received its state file in step 6 stays until the next move or a removal.
+//!   one. The lock is released, and the services continue with that copy. The destination node empties a volume that is
+//!   still `Receiving`. A volume that received its state file in step 6 stays until the next move or a removal.
 //! - In step 7, with no response to the commit: the transaction may still be applied. The source node keeps the lock,
 //!   and proposes a second transaction that conflicts with the first. It returns once the cluster state contains one of
 //!   the two. If its store stops or the node is removed first, it returns without knowing the outcome, and the `Moved`
@@ -91,14 +93,15 @@
 //! # Other commands and module layout
 //!
 //! A backup reads under a lock, unless a `pre_backup` command has run. A restore takes a lock, and saves the current
-//! content unless told to discard it. It replaces nothing until the entire archive has arrived, and the runtime
-//! finishes a swap that a crash interrupted. A removal deletes the volume and then its record. These three commands are
-//! in this file.
+//! content unless told to discard it. It replaces nothing until the entire archive has arrived, and the node finishes a
+//! swap that a crash interrupted. A removal deletes the volume and then its record. These three commands are in this
+//! file.
 //!
 //! `command.rs` defines the commands, `node.rs` the traits, `output.rs` the response stream, and `error.rs` the errors.
 //! `sync_passes.rs` decides how many sync passes to run. `restore_target.rs` finds the volume that a restore writes to.
 //! `staging.rs` and `frozen_backup.rs` take point-in-time copies of volumes without stopping containers. `previews.rs`
-//! deletes the data of ended previews, and `compose.rs` finds volumes that Docker Compose left behind.
+//! deletes the data of ended previews (temporary copies of a deployment), and `compose.rs` finds volumes that Docker
+//! Compose left behind.
 
 mod command;
 mod commit;
@@ -288,8 +291,8 @@ impl Volumes {
             Verb::Move(to) => {
                 let copied = output.until_disconnected(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
-                // `copied` owns the lock, which must be held until the commit's outcome is known, so this continues
-                // without the client.
+                // `copied` owns the lock, which must be held until the commit's outcome is known, so the commit
+                // continues even if the client disconnects.
                 let committed = commit::commit(&*self.store, &copied.planned_move, &command.identity).await;
                 copied.end().await;
                 committed

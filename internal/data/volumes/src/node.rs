@@ -34,7 +34,8 @@ pub trait Disk: Send + Sync + 'static {
     fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Returns the projects that have a container that Docker Compose created from the files in `dir`.
     fn compose_projects_from<'a>(&'a self, dir: &'a str) -> Call<'a, BTreeSet<String>>;
-    /// Returns the volumes that Docker Compose created for this key, in any project. `is_in_use` is not set.
+    /// Returns the volumes that Docker Compose created for this key of a compose file's `volumes`, in any project.
+    /// `is_in_use` is not set.
     fn compose_volumes_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Returns the deployment in a volume's label, or `None` if the volume or the label does not exist.
     fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
@@ -54,7 +55,7 @@ pub trait Disk: Send + Sync + 'static {
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Stops the containers on open volumes, and reports what it is waiting for.
     fn lock_volumes<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, VolumeLock>;
-    /// Opens a volume, and starts a staging copy of it on this node's disk.
+    /// Opens a volume, and starts a staging copy of it: a copy on this node's disk from which a backup is read.
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>>;
     /// Deletes the copies that [`Staged::cache`] kept. Returns whether there were any.
     fn remove_cached_copies(&self) -> Call<'_, bool> {
@@ -89,7 +90,8 @@ pub trait OpenVolume: Send {
     fn changes(&mut self) -> Call<'_, ChunkStream<'_>>;
     /// Applies the changes from another node's volume, and syncs them to disk.
     fn receive<'a>(&'a mut self, changes: ChunkStream<'a>) -> Call<'a, ()>;
-    /// Marks the volume as moved, unless no container has run on it, and returns its state file.
+    /// Marks the volume as moved, unless no container has run on it, and returns its state file, in which the node
+    /// tracks the volume's content.
     fn hand_over(&mut self) -> Call<'_, Vec<u8>>;
     /// Marks the volume as complete, using the state file from the source node.
     fn take_over<'a>(&'a mut self, state_file: &'a [u8]) -> Call<'a, ()>;

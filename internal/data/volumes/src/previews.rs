@@ -12,8 +12,8 @@ use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
 use crate::Volumes;
 
 impl Volumes {
-    /// Checks for preexisting data under the name of each preview that started without a response from this node. If
-    /// there is none, records that the preview began empty here.
+    /// Handles the previews that started while this node did not respond. If the node has no older data under such a
+    /// preview's name, records that the preview began empty here.
     pub async fn check_preexisting_preview_data(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);
@@ -79,8 +79,8 @@ impl Volumes {
 
     async fn remove_preview_volume(&self, preview: &Preview, volume: &str) -> Result<(), UserError> {
         if let Some(owner) = self.other_owner(volume, &preview.name).await? {
-            // Delete the record anyway, or the preview would never be cleared. The runtime writes a new record from the
-            // label.
+            // Delete the record anyway, or the preview would never be cleared. The node later writes a new record from
+            // the volume's label.
             tracing::warn!(volume, preview = %preview.name, %owner, "keeping the volume because it belongs to another deployment");
         } else {
             match self.disk.remove(volume).await {

@@ -1,5 +1,5 @@
-//! Receives a volume on the destination node of a move: first the sync passes, then the state file. Each is confirmed
-//! once it is on disk.
+//! Receives a volume on the destination node of a move: first its data, in incremental sync passes, then the state file
+//! in which the node tracks its content. Each is confirmed once it is on disk.
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -37,8 +37,9 @@ pub(crate) async fn receive(
     let Some(spec) = VolumeMove::owner(&view, &engine_name).cloned() else {
         return Err(ReceiveError::NotMounted { volume: engine_name }.into());
     };
-    // The sender may have planned its move just before another move committed. The state file does not distinguish a
-    // move's destination from its source.
+    // Reject the move if a replica has its data here: the sender may have planned it just before another move
+    // committed. This checks the record, because the state file does not distinguish a move's destination from its
+    // source.
     let has_replica_data = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty();
     if view.copy_on(&engine_name, volumes.node).is_some_and(has_replica_data) {
         return Err(ReceiveError::HasValidCopy { volume: engine_name }.into());

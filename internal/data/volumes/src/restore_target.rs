@@ -50,7 +50,8 @@ pub(crate) fn target<'v>(
     if let Some(spec) = owning_spec(view, requested, node, deployment)?.or_else(|| VolumeMove::owner(view, requested)) {
         return Ok(Target { spec: Some(with_expanded_name(view, spec, requested, &volume)), volume });
     }
-    // The client treats the volume as new if the node that has it did not respond to the list request.
+    // Do not create a volume that already exists on another live node. The client takes it for a new volume if that
+    // node did not respond to the list request.
     let is_valid_elsewhere = |copy: &&VolumeCopy| copy.is_written && !copy.is_superseded() && is_up(view, copy.node);
     let is_new_here = view.copy_on(requested, node).is_none();
     if is_new_here && let Some(copy) = view.copies_of(requested).find(is_valid_elsewhere) {
@@ -64,9 +65,10 @@ fn is_up(view: &View, node: NodeId) -> bool {
     view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down)
 }
 
-/// Selects the spec that determines a new volume's label, since placeholders can give two specs the same volume name.
-/// The specified deployment takes priority. If none is specified, as by an older coordinating node, the record of the
-/// replaced copy decides: this node's record, or else that of a lost copy.
+/// Selects the spec that determines a new volume's label, since placeholders (template expressions in a volume's
+/// `name`) can give two specs the same volume name. The specified deployment takes priority. If none is specified, as
+/// by an older coordinating node, the record of the replaced copy decides: this node's record, or else that of a lost
+/// copy.
 fn owning_spec<'v>(
     view: &'v View,
     volume: &str,
@@ -120,7 +122,8 @@ fn with_expanded_name<'v>(
 }
 
 fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) -> Option<DeploymentSpec> {
-    // Without a record, no replica would be scheduled on the volume's node.
+    // Require that the cluster records volumes. Without a record, the first apply would not schedule the replica on the
+    // volume's node.
     if view.version::<Deployment>(deployment.as_str()).is_some() || !view.records_volumes() {
         return None;
     }

@@ -1,5 +1,6 @@
-//! Creates crash-consistent staging copies of volumes on the node's own disk. Sync passes run while the services are
-//! running, and the final pass runs while their containers are frozen (docs/adr/0028).
+//! Creates crash-consistent staging copies of volumes: copies on the node's own disk, from which a backup is read.
+//! Incremental sync passes run while the services are running, and the final pass runs while their containers are
+//! frozen (paused; docs/adr/0028).
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::error::FreezeError;
 use crate::node::{Disk, Settled, Staged};
 use crate::sync_passes::{LivePasses, SHORT_PASS_DURATION};
 
-/// How many times the sync passes restart because a job changed the volumes. Jobs may run back to back indefinitely.
+/// Maximum number of restarts of the sync passes after a job has changed the volumes. Jobs may run back to back
+/// indefinitely.
 const MAX_CATCH_UPS: usize = 2;
 
 type Report<'a> = &'a (dyn Fn(&str) + Sync);
@@ -51,7 +53,8 @@ impl Staging {
         Ok(usages.iter().map(|usage| usage.used_bytes).collect())
     }
 
-    /// Syncs the copies as closely as possible while the services are running.
+    /// Brings the copies as nearly up to date as possible while the services are running, and then quiesces the
+    /// volumes.
     pub async fn catch_up(&mut self, disk: &dyn Disk, report: Report<'_>) -> Result<Box<dyn Settled>, UserError> {
         let mut catch_ups = 0;
         loop {

@@ -1,4 +1,5 @@
-//! Decides how many sync passes to run while a volume's services are running. Does no I/O.
+//! Decides how many sync passes (incremental copies of a volume) to run while a volume's services are running. Does no
+//! I/O.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use jaco_types::{DeploymentName, ErrorCode, Hostname, ServiceName, UserError};
 
-/// An error that prevents volumes from being restored. `name` identifies a copy or deployment in command-line syntax.
+/// An error that prevents volumes from being restored. `name` is a volume or deployment as written on the command line.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     #[error("a prune is deleting old backups; wait for it to finish, or cancel it with `jaco backup pause`")]

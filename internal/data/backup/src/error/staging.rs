@@ -1,4 +1,4 @@
-//! Rewords staging copy errors for repository backups.
+//! Rewords the errors of staging copies (local copies of volumes that a backup reads) for repository backups.
 //!
 //! The staging code also serves `jaco volume backup --freeze`, and its errors suggest that command's flags. They arrive
 //! here as [`UserError`]s, so they are recognized by their details, which are stable.

@@ -45,7 +45,7 @@ impl From<TaskError> for UserError {
 /// An error that reports a missing or partial backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupError {
-    /// Contains the item that was omitted from the cluster files, and the reason.
+    /// Contains the item that could not be saved with the cluster state, such as an image, and the reason.
     #[error("the backup is missing {0}")]
     ItemOmitted(String),
     #[error("on {host}: {name} is missing; restore it with `jaco backup restore --missing`")]

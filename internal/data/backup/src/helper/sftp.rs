@@ -2,7 +2,7 @@
 //!
 //! restic writes each file under a temporary name and renames it, but never requests a sync over SFTP. After a power
 //! failure, an index could reference an empty pack that later backups would rely on. A prune might also have deleted
-//! the old pack.
+//! the pack that held that data before.
 
 use std::io::{self, Write};
 
@@ -12,7 +12,7 @@ const HEADER_BYTES: usize = 5;
 /// it.
 const COMMIT_TYPES: [u8; 3] = [13, 18, 200];
 
-/// Forwards requests to the server, and syncs the disk before each request that commits earlier ones.
+/// Forwards requests to the server, and syncs the disk before each request that removes or renames a file.
 pub(super) struct SyncingWriter<W, S> {
     server: W,
     sync: S,

@@ -1,4 +1,4 @@
-//! Populates new volumes from superseded copies on this node.
+//! Fills new volumes from old copies on this node that other copies have replaced, for `jaco volume open`.
 
 use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
@@ -22,7 +22,7 @@ pub(super) async fn duplicate(
         let deployment = DeploymentName::new(&requested.deployment).ok();
         let mut target = volumes.open_for_restore(&requested.engine_name, deployment.as_ref(), &report).await?;
         check_disk_space(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
-        // A node that just came back up may still be running a container on the source volume.
+        // Lock the source volume too, because a node that just came back up may still be running a container on it.
         let locked = [requested.saved_name.clone(), target.name.clone()];
         let _lock = volumes.disk().lock_volumes(&locked, &report).await?;
         report("copying");

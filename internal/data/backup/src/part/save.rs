@@ -1,4 +1,5 @@
-//! Backs up volumes on this node: creates staging copies, and uploads them with restic after the services have resumed.
+//! Backs up volumes on this node: copies them locally (staging copies), and uploads those copies with restic after the
+//! services have resumed.
 
 use std::time::Duration;
 
@@ -60,7 +61,8 @@ async fn stage_and_upload(
                     disk.settle(&names, &report).await?
                 }
                 (Order::Freeze(freeze), Some(settled)) => return Ok((freeze, settled)),
-                // The other nodes are already freezing, and must not wait for a job on this node.
+                // The volumes are no longer quiesced. Fail, because the other nodes are already freezing their
+                // containers and must not wait for a job on this node.
                 (Order::Freeze(_), None) => {
                     return Err(PartError::NeverFreeOfJobs.into());
                 }
@@ -95,7 +97,7 @@ async fn stage_and_upload(
     Ok(Reached { added_bytes: added_bytes(&stdout), frozen_ms, ..Reached::default() })
 }
 
-/// Returns the next command, and the volumes if they are still settled.
+/// Returns the next command. Also returns `settled`, which keeps the volumes quiesced, unless the wait timed out.
 async fn wait_settled(
     commands: &mut CommandStream<'_>,
     reached: Reached,
@@ -109,8 +111,9 @@ async fn wait_settled(
     Ok((next.await?, None))
 }
 
-/// Ensures that stale data is not backed up as current. A volume cannot move while it is staged, so the result stays
-/// valid.
+/// Fails if a volume was moved away, or if this node was restored from a disk snapshot and awaits
+/// `jaco node accept-data`. Otherwise stale data would be backed up as current. A volume cannot move while its staging
+/// copy is in use, so the result stays valid.
 async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), UserError> {
     let view = backups.current_view().await?;
     let node = backups.parts().node;

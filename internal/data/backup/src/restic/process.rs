@@ -1,4 +1,5 @@
-//! Runs the node's restic binary in a helper, and terminates it if it cannot succeed or stalls (docs/adr/0029).
+//! Runs the node's restic binary in a helper process (`jacod restic-helper`), and terminates it if it cannot succeed or
+//! stalls (docs/adr/0029).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl Restic for ResticBinary {
                 output = run.wait(Some(requests)) => output?,
                 result = &mut forwarding => return Err(result.err().unwrap_or_else(|| interrupted("the SFTP server exited"))),
             };
-            // The other node's disk may hang during its final sync.
+            // Apply a timeout, because the other node's disk may hang during its final sync.
             let slow = |_| failure::slow(&access.name(), STALL_TIMEOUT.as_secs(), "");
             timeout(STALL_TIMEOUT, forwarding).await.map_err(slow)?.map(|()| output)
         })

@@ -1,4 +1,4 @@
-//! Selects a new node for a volume copy whose node is lost. Does no I/O.
+//! Selects a new node for a lost volume copy: one whose node is down or was removed. Does no I/O.
 
 use std::cmp::Reverse;
 
@@ -28,7 +28,7 @@ impl PlanInputs<'_> {
         self.view.list::<Node>().find(|node| node.hostname.as_str() == host).map(|node| node.id)
     }
 
-    /// Whether a node is occupied by another replica's copy of the lost volume, either already or through this plan.
+    /// Whether a node already has another replica's copy of the lost volume, or receives one in this plan.
     fn is_occupied(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
         let mut other_steps = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
@@ -58,8 +58,8 @@ impl PlanInputs<'_> {
             .count()
     }
 
-    /// Whether this is a global service's per-host copy for which no node is left, because every node has or will
-    /// receive another host's copy. No replica waits for a surplus copy.
+    /// Whether no node is left for this copy of a global service's volume. Such a service has one copy per host, and
+    /// every node already has or will receive another one. No replica waits for a surplus copy.
     pub(super) fn is_surplus_host_data(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
         let Some(spec) = self.view.active_spec(owning_deployment(self.view, copy)) else { return false };
         let nodes = restore_targets(self.view, spec, &copy.volume).nodes;
@@ -99,7 +99,7 @@ impl PlanInputs<'_> {
         let anchor = planned.or_else(|| self.writers_node(copy));
 
         let is_eligible = |node: &NodeId| {
-            // A node that just died still counts as ready for a short time.
+            // Also require a response, because a node that just died still counts as ready for a short time.
             let has_responded = !self.listed.unanswered.contains_key(&node_name(view, *node));
             let is_required_node = [chosen, anchor].iter().flatten().all(|required| node == required);
             // Never overwrite another replica's copy.
@@ -155,7 +155,7 @@ impl PlanInputs<'_> {
 
     /// Returns the live node that has another volume of the replicas that write to this copy.
     fn writers_node(&self, copy: &VolumeCopy) -> Option<NodeId> {
-        // All replicas of a global service have the same index.
+        // Skip a global service. All its replicas have the same index, so the copies on other hosts would match.
         if copy.owner().is_some_and(|owner| owner.index.number().is_none()) {
             return None;
         }

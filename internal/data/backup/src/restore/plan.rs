@@ -1,4 +1,7 @@
 //! Plans a restore: selects the volume copies, and the backup to use for each. Does no I/O.
+//!
+//! A *copy* is one node's instance of a volume. Its *creator* is the deployment that created it, and its *writers* are
+//! the replicas that own its data. `ownership.rs` explains how labels and snapshot tags identify the creator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +35,7 @@ impl<'a> PlanInputs<'a> {
         let mut plan = Plan::default();
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
         let mut selected_copies = self.selected_copies(&mut plan)?;
-        // Sort by host, with same-name replacements first so that no other copy takes their node.
+        // Sort by host. Copies whose hostname a current node has come first, so that no other copy takes that node.
         selected_copies.sort_by_cached_key(|copy| {
             (self.node_with_same_name(copy).is_none(), copies::host_of(self.view, copy.node))
         });
@@ -84,7 +87,8 @@ impl<'a> PlanInputs<'a> {
         Ok(plan)
     }
 
-    /// Each node has its own record of a network share, and two nodes must not unpack into it concurrently.
+    /// Rejects a plan that would restore a network share on several nodes. Each node has its own record of the share,
+    /// and two nodes must not unpack into it concurrently.
     fn check_network_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
         let Some(spec) = self.view.active_spec(name) else { return Ok(()) };
         for key in spec.volumes.keys().filter(|key| !spec.is_self_contained_volume(key)) {
@@ -151,8 +155,8 @@ impl<'a> PlanInputs<'a> {
         Ok(Some(rejection.into()))
     }
 
-    /// Checks ownership for the only deployment that claims a missing volume. The volume would be recreated for that
-    /// deployment, which must not receive the recorded creator's data.
+    /// Checks ownership for the only deployment that still uses the name of a missing volume. The volume would be
+    /// recreated for that deployment, which must not receive the recorded creator's data.
     fn sole_claimant_rejection(
         &self,
         copy: &VolumeCopy,
@@ -303,7 +307,8 @@ impl<'a> PlanInputs<'a> {
         Ok(selected)
     }
 
-    /// `--node` alone asserts that a server is dead. The cluster must agree, because otherwise the volumes still exist.
+    /// `--node` without a deployment or volume restores the data of a dead server. Fails if that node is up and has all
+    /// its volumes.
     fn check_node_is_lost(&self) -> Result<(), UserError> {
         let view = self.view;
         let node = &self.request.node;
@@ -377,7 +382,8 @@ impl<'a> PlanInputs<'a> {
         })
     }
 
-    /// Returns a note if a backup matches a copy only by its writers.
+    /// Returns a warning if a backup is stored under another deployment and has no creator tag, so that it may hold
+    /// that deployment's data.
     fn ambiguity_note(&self, copy: &VolumeCopy, found: &BackupMatch<'_>) -> Option<String> {
         let other = found.deployment;
         if other == owning_deployment(self.view, copy)

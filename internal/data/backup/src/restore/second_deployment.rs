@@ -1,5 +1,5 @@
 //! Plans and applies a second deployment: an isolated clone that runs next to the original, with data from a backup or
-//! from superseded volume copies.
+//! from old volume copies that other copies have replaced.
 //!
 //! Invariant: the second deployment shares nothing with the original that it could write to or receive requests from:
 //! no volume, host path, network, name, route or port.
@@ -138,8 +138,8 @@ impl SecondDeployment {
         Ok(SecondDeployment { plan, command })
     }
 
-    /// Records the copies as written before creating the deployment, so that its replicas wait for them and never start
-    /// empty.
+    /// Records that the volume copies contain data (`is_written`) before creating the deployment, so that its replicas
+    /// wait for them and never start empty.
     pub(super) async fn apply(&self, backups: &Backups) -> Result<(), UserError> {
         let name = &self.command.spec.name;
         let plan = |view: &View| {
@@ -148,7 +148,7 @@ impl SecondDeployment {
             }
             let mut transaction = Transaction::new(self.command.requester.identity.as_str());
             transaction.check_absent::<Deployment>(name.as_str());
-            // Copies left by a failed attempt have no content.
+            // Delete the records that a failed attempt left behind. Their copies have no content.
             let is_planned = |old: &VolumeCopy| self.plan.steps.iter().any(|step| step.copy.key() == old.key());
             for old in view.list::<VolumeCopy>().filter(|old| old.deployment == *name && !is_planned(old)) {
                 transaction.delete::<VolumeCopy>(old.key());
@@ -182,7 +182,7 @@ fn foreign_data_note(
     if !spec_creates_volume(original, volume) {
         return Ok(None);
     }
-    // The copy may have moved off that host since the backup.
+    // Also consider records on other nodes, because the copy may have moved off that host since the backup.
     let may_be_source =
         |copy: &&VolumeCopy| is_named_in(copy, &original.name) || copies::host_of(view, copy.node) == *host;
     let records = Vec::from_iter(
@@ -296,7 +296,7 @@ fn copy_for(
         let owner = DataOwner { service, index: index.into(), data: data(path.to_owned()) };
         let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
         let copy = VolumeCopy::unnamed(volume, node()?, spec.name.clone(), owner);
-        // A node may have several superseded copies for the same replica and path.
+        // Use only the first match, because a node may have several old copies for the same replica and path.
         let is_first = plan.steps.iter().all(|step| step.copy.key() != copy.key());
         return Ok(is_first.then(|| VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
     }

@@ -1,5 +1,7 @@
 //! Presents a deployment's diverged, outdated and unused volume copies on one node as if they were a backup, for
 //! `jaco volume open`. Does no I/O.
+//!
+//! A copy is *outdated* if another copy has replaced it, and *diverged* if it also holds writes that no other copy has.
 
 use std::cmp::Reverse;
 
@@ -40,7 +42,7 @@ pub(super) fn find<'a>(
     Ok((node, copies.into_iter().map(saved).collect()))
 }
 
-/// Returns the first replica that would mount a copy, whose record no longer lists its writers.
+/// Returns the first replica that would mount a copy. The record of a replaced copy no longer lists its replicas.
 fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option<(jaco_types::ServiceName, u32)> {
     if let Some(owner) = copy.owner() {
         return Some((owner.service.clone(), owner.index.number()?));
@@ -54,7 +56,8 @@ fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option
     })
 }
 
-/// Marks the diverged sources of these steps as outdated, because their writes are now in the second deployment.
+/// Marks the diverged sources of these steps as outdated, because their writes are now in the deployment that
+/// `jaco volume open` created.
 pub(super) fn resolve_divergence(view: &View, steps: &[&Step], actor: &str) -> Option<Transaction> {
     let mut transaction = Transaction::new(actor);
     let sources = steps.iter().filter_map(|step| view.copy_on(&step.saved.volume, step.node));
