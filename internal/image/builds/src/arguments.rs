@@ -41,8 +41,9 @@ pub(crate) fn arguments(
         format!("--tag={tag}"),
         format!("--file={dockerfile}"),
         format!("--build-arg={}={namespace}", BuildSpec::CACHE_NAMESPACE),
-        // Hostnames are part of each RUN cache key, but secret values are not. Without this host, a deployment with the
-        // same Dockerfile would reuse a layer that was built with another deployment's secret.
+        // Hostnames are part of each RUN cache key, but secret values are not. This adds a host that is unique to the
+        // deployment. Without it, a deployment with the same Dockerfile would reuse a layer that was built with another
+        // deployment's secret.
         format!("--add-host={namespace}.jaco.invalid:127.0.0.1"),
     ];
     arguments.extend(job.build.docker_flags(job.pull, &contexts, |index| format!("src={}", secret_file(index))));
@@ -58,10 +59,10 @@ pub(crate) fn source_policy(denied: &BTreeSet<String>) -> String {
     json!({ "rules": Vec::from_iter(names.map(rule)) }).to_string()
 }
 
-/// Returns the `config.json` for the Docker CLI in `dir`, which may also contain its plugin.
+/// Returns the `config.json` for the Docker CLI in `dir`, which may also contain the buildx plugin.
 ///
-/// Docker supports one set of credentials per host. This uses the credentials for the entire host, or else the only
-/// ones for that host.
+/// Docker supports one set of credentials per host. This prefers credentials that were stored for the entire host.
+/// Otherwise it uses those for a namespace on that host, if there is only one such set.
 pub(crate) fn configuration(dir: &Path, credentials: &[Login]) -> String {
     let mut by_host: BTreeMap<&str, Vec<&Login>> = BTreeMap::new();
     for credential in credentials {

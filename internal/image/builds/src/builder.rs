@@ -75,7 +75,8 @@ impl Options {
     }
 }
 
-/// A build result, kept until an apply of its deployment claims it with the ticket.
+/// A build result, kept until an apply of its deployment collects it with the ticket, an ID that the build returned to
+/// the client.
 struct StoredResult {
     deployment: DeploymentName,
     ticket: String,

@@ -10,10 +10,11 @@ use crate::error::BuildError;
 /// If any node with the required architecture has this label, only labeled nodes build.
 const LABEL: &str = "builder";
 
-/// Returns the architecture of `platform`, or else the most common one among the service's replicas, or else among its
-/// nodes.
+/// Returns the architecture of `platform`, or else the most common one among the service's replicas, or else among the
+/// nodes that may run it.
 ///
-/// `replicas` returns the number of replicas on a node. Replicas take priority because their data may not be movable.
+/// `replicas` returns the number of replicas on a node. Existing replicas take priority because their data may tie them
+/// to their nodes.
 pub fn architecture_for(service: &ServiceSpec, nodes: &[&Node], replicas: impl Fn(&Node) -> usize) -> String {
     if let Some(platform) = &service.container.platform {
         return platform.split('/').nth(1).unwrap_or(platform).to_owned();

@@ -144,8 +144,8 @@ impl Docker {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Writes a job's credentials and secrets to the files that its arguments reference. Docker keeps the contexts of
-    /// each `namespace` separate.
+    /// Writes a job's credentials and secrets to the files that its arguments reference. Also writes `namespace` to
+    /// `.buildNodeID`, so that Docker caches each deployment's build contexts separately.
     pub(crate) fn write_secrets(&self, job: &Job, namespace: &str) -> Result<(), BuildError> {
         let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content);
         write("config.json", configuration(&self.dir, &job.logins).as_bytes())?;
@@ -208,9 +208,10 @@ impl Docker {
         command.env_clear().envs(INHERITED_ENV.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.env("PATH", &self.paths.search_path).env("DOCKER_HOST", host);
         command.env("HOME", home).env("DOCKER_CONFIG", home).current_dir(home);
-        // An attestation includes a timestamp, so an identical build would get a new digest and restart its service.
+        // Disable attestations. They include a timestamp, so an identical build would get a new digest and restart its
+        // service.
         command.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").kill_on_drop(true);
-        // Buildx would run git in the context, whose `.git/config` can specify arbitrary commands.
+        // Keep buildx from running git in the context, whose `.git/config` can specify arbitrary commands.
         command.env("BUILDX_GIT_INFO", "0").env("GIT_DIR", "/dev/null");
         confine(&mut command);
         command

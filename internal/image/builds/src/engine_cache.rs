@@ -137,7 +137,11 @@ impl EngineCache {
             spans.push(build);
         };
         if let Err(error) = self.change_spans(update).await {
-            tracing::warn!(%error, "cannot record the build time; cleanups will not remove this build's cache");
+            tracing::warn!(
+                %error,
+                "cannot save the build's start and end times, which identify its entries in Docker's build cache; \
+                 JACO will not prune those entries"
+            );
         }
     }
 
@@ -212,7 +216,7 @@ impl EngineCache {
             let created_at_ms = time(&created_at)?;
             let bytes = size.try_into().unwrap_or_default();
             let used_at = last_used_at.as_deref().and_then(time).unwrap_or(created_at_ms);
-            // The ID is inserted into a regular expression.
+            // Accept only alphanumeric IDs, because they are inserted into a regular expression.
             if !id.bytes().all(|c| c.is_ascii_alphanumeric()) {
                 return None;
             }
@@ -230,7 +234,8 @@ impl EngineCache {
         Ok(response["SpaceReclaimed"].as_u64().unwrap_or_default())
     }
 
-    /// Docker Engine 20.10 supports no API version after 1.41, and Docker Engine 29 none before 1.44.
+    /// Falls back between API versions, because Docker Engine 20.10 supports none after 1.41, and Docker Engine 29 none
+    /// before 1.44.
     async fn call(&self, method: Method, path: &str) -> io::Result<Bytes> {
         let mut response = self.send(method.clone(), &format!("/v1.44{path}")).await?;
         if response.status() == StatusCode::BAD_REQUEST {

@@ -15,7 +15,7 @@ pub struct Job {
     pub deployment: DeploymentName,
     /// What to build.
     pub build: BuildSpec,
-    /// The architecture, which is part of the fingerprint.
+    /// The architecture, which is part of the fingerprint (the hash of the build's inputs).
     pub architecture: String,
     /// The images of other services that the build uses, by their names in the Dockerfile.
     pub bases: BTreeMap<String, v1::BuiltImageResponse>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::BuildError;
 
-/// A build step can allocate about a gigabyte of memory per second.
+/// The interval is short because a build step can allocate about a gigabyte of memory per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The machine's memory.

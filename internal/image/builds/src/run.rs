@@ -19,7 +19,7 @@ use crate::job::{Events, Job, report};
 use crate::transfer::{BuildSlot, Transfer};
 use crate::{tarball, tree};
 
-/// A build that holds the node's build slot.
+/// A build that holds the node's build slot, the lock that allows one build at a time.
 pub(crate) struct BuildRun<'a> {
     pub(crate) slot: &'a BuildSlot,
     pub(crate) docker: &'a Docker,

@@ -21,7 +21,7 @@ use crate::reserve::check_disk;
 /// The client's messages after the first one.
 pub(crate) type Messages = BoxStream<'static, v1::BuildRequest>;
 
-/// The node's single build slot.
+/// The permit to run a build. A node has only one.
 pub(crate) struct BuildSlot(pub(crate) Arc<OwnedSemaphorePermit>);
 
 impl BuildSlot {

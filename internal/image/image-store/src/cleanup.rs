@@ -52,7 +52,8 @@ pub struct Freed {
 /// One pass over the disk.
 struct Sweep {
     kept: BTreeSet<Digest>,
-    /// Images that other nodes keep. A pull may be reading them on this node, so a prune does not delete them early.
+    /// Images that other nodes are responsible for storing. A pull may be reading them on this node, so a prune does
+    /// not delete them early.
     transient: BTreeSet<Digest>,
     architectures: BTreeSet<String>,
     now: SystemTime,
@@ -87,9 +88,10 @@ impl Images {
         state.reservations.keys().copied().collect()
     }
 
-    /// Returns the needed images whose keeper nodes have all confirmed a complete copy. Confirmation is required
-    /// because a keeper may lack the disk space. Never includes an image without an upstream registry, because this
-    /// node may be a former voter with its last copy.
+    /// Returns the needed images that this node may delete, because all nodes that are responsible for storing them
+    /// (their *keepers*) have confirmed a complete copy. Confirmation is required because a keeper may lack the disk
+    /// space. Never includes an image without an upstream registry, because this node may be a former Raft voter with
+    /// its last copy.
     async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
         let voters = self.cluster.voters();
         let mut responses = BTreeMap::new();
@@ -113,7 +115,8 @@ impl Images {
         confirmed
     }
 
-    /// Deletes the blobs that no retained revision needs on this node. Requires a leader.
+    /// Deletes the blobs that this node does not need for any revision that the cluster still stores. Requires a
+    /// leader.
     pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
         if cleanup == Cleanup::Routine {
             self.delete_obsolete_records().await?;
@@ -155,7 +158,7 @@ impl Sweep {
         let mut deleted = BTreeSet::new();
         for blob in disk.list()? {
             if kept.contains(&blob.digest) {
-                // The blob counts as unused only from the time its last revision is deleted.
+                // Refresh the last-use time, so that the blob counts as unused only once its last revision is deleted.
                 disk.use_blob(blob.digest, self.now);
                 continue;
             }

@@ -20,7 +20,8 @@ pub enum BlobRequest {
     Present(Digest),
     /// A blob that the node downloads from the upstream registry if necessary. The size is `None` for a manifest.
     FromUpstream { digest: Digest, size: Option<u64>, repository: Repository },
-    /// The substitute manifest that a Docker daemon of this architecture produced for an image.
+    /// The substitute manifest for an image: the equivalent manifest that a Docker daemon of this architecture pushed
+    /// after it pulled the image itself.
     Substitute { image: Digest, architecture: String },
 }
 
@@ -32,7 +33,7 @@ pub trait Cluster: Send + Sync + 'static {
     fn keep<'a>(&'a self, node: &'a Node, image: Digest) -> BoxFuture<'a, Result<(), UserError>>;
     /// Calls [`crate::Images::complete_images`] on a node.
     fn complete_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>>;
-    /// Returns the voters.
+    /// Returns the Raft voters.
     fn voters(&self) -> Vec<NodeId>;
     /// Returns how to reach a repository's registry, or `None` if only Docker should pull from it because Docker has a
     /// mirror configured.

@@ -95,7 +95,8 @@ impl Images {
     }
 
     /// Returns the substitute manifest that a Docker daemon of this architecture produced for an image, if any node has
-    /// one.
+    /// one. It is equivalent to the original, and exists if Docker pulled the image itself and then pushed it to the
+    /// store.
     pub(crate) async fn substitute(self: &Arc<Self>, image: Digest, architecture: &str) -> Result<Digest, ImageError> {
         if let Some(manifest) = self.disk.substitute(image, architecture) {
             return Ok(manifest);

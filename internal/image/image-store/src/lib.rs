@@ -8,8 +8,8 @@
 //! Invariants:
 //! - A blob under its final name was hashed and synced by this node, and is hashed again whenever it is read in full.
 //! - A revision references an image that has no upstream registry only after a quorum has it ([`Images::replicate`]).
-//! - No node deletes a blob of such an image while a leader-confirmed view references it, or while an apply is about
-//!   to.
+//! - No node deletes a blob of such an image while the cluster state, as confirmed by the leader, references it, or
+//!   while an apply is about to.
 //! - Blobs never use the disk space that the cluster state needs.
 
 mod backup;

@@ -37,7 +37,7 @@ impl Image {
     }
 }
 
-/// An image that a retained revision references.
+/// An image that is referenced by a deployment revision that the cluster still stores (a *retained* revision).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NeededImage {
     /// The image.
@@ -79,8 +79,8 @@ pub(crate) fn ranked<'v>(view: &'v View, local_node: NodeId, key: &str) -> Vec<&
     nodes
 }
 
-/// Whether this node must keep a complete copy. With a single voter, all nodes keep cluster-only images, because that
-/// voter may be about to be replaced.
+/// Whether this node must keep a complete copy. An image without an upstream registry is kept by all Raft voters. If
+/// there is only one voter, all nodes keep it, because that voter may be about to be replaced.
 pub(crate) fn is_keeper(view: &View, local_node: NodeId, voters: &[NodeId], image: &Image) -> bool {
     let Some(repository) = &image.repository else { return voters.contains(&local_node) || voters.len() < 2 };
     keepers(view, local_node, repository).any(|node| node.id == local_node)
@@ -107,7 +107,7 @@ pub(crate) fn failed_pulls(view: &View) -> BTreeSet<Digest> {
     failed.filter_map(image).collect()
 }
 
-/// Returns the architectures whose layers a copy includes.
+/// Returns the architectures whose layers a complete copy of an image must include.
 pub(crate) fn architectures(view: &View) -> BTreeSet<String> {
     let node_architectures = view.list::<Node>().map(|node| node.architecture.as_str());
     node_architectures.chain([local_architecture()]).filter(|name| !name.is_empty()).map(str::to_owned).collect()

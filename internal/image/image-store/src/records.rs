@@ -1,4 +1,4 @@
-//! Deletes the records of images that no retained revision needs.
+//! Deletes the records of images that no stored deployment revision needs.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, LatePin, PushedImage, Stored, UserError};

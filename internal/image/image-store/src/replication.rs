@@ -30,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct Tree {
     pub(crate) blobs: BTreeSet<Digest>,
-    /// Whether all blobs are present, for the image itself or for a substitute manifest. Attestations are ignored:
-    /// older Docker versions need none, and copies made by release 0.0.3 have none.
+    /// Whether all blobs are present, for the image itself or for a substitute manifest (the equivalent one that Docker
+    /// pushed). Attestations are ignored: older Docker versions need none, and copies made by release 0.0.3 have none.
     pub(crate) is_complete: bool,
 }
 

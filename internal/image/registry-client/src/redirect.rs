@@ -23,7 +23,8 @@ pub(crate) async fn follow(
     for redirects in 0..=MAX_REDIRECTS {
         let sent = transport.get(upstream.repository.registry(), &url, headers.clone()).await;
         let mut response = sent.map_err(|error| match Failure::from_send_error(upstream, error) {
-            // The first server responded, so its scheme is correct.
+            // Do not report this as `NoConnection`, which would trigger the plain HTTP fallback. The first server
+            // responded, so its scheme is correct.
             Failure::NoConnection(reason) if redirects > 0 => Failure::unreachable(upstream, reason),
             failure => failure,
         })?;
@@ -63,7 +64,8 @@ fn redirect_target_failure(upstream: &Upstream, url: &Url, response: &HttpRespon
     let host = &url[Position::BeforeHost..Position::AfterPort];
     let reason = format!("the registry redirected to {host}, which responded with {}", status_text(response.status));
     if response.status == StatusCode::UNAUTHORIZED {
-        // Responding to its challenge would send the credentials to a token server of its choice.
+        // Do not respond to a redirect target's challenge. That would send the credentials to a token server of its
+        // choice.
         return Failure::unreachable(upstream, reason);
     }
     Failure::from_status(upstream, response.status, &response.headers, reason)

@@ -137,9 +137,10 @@ impl Requests {
         let mut outcome = self.get_with_scheme("http", upstream, resource, headers).await;
         match &mut outcome {
             Ok(_) => self.plain_http.get_or_insert(registry, (), PLAIN_HTTP_TTL),
-            // The HTTPS error is more informative, for example that the certificate is not trusted.
+            // Report the HTTPS error, which is more informative, for example that the certificate is not trusted.
             Err(Failure::NoConnection(plain_http)) => *plain_http = reason,
-            // An HTTPS-only port may also hang up or not respond, just like a failing plain HTTP port.
+            // Report both errors, because an HTTPS-only port may hang up or not respond, just like a failing plain HTTP
+            // port.
             Err(
                 Failure::Transient(RegistryError::Unreachable { reason: plain_http, .. })
                 | Failure::Permanent(RegistryError::Unreachable { reason: plain_http, .. }),

@@ -64,7 +64,8 @@ impl Grant {
         let basic = upstream.login.as_ref().and_then(Grant::basic);
         let headers = HeaderMap::from_iter(basic.map(|basic| (AUTHORIZATION, basic.value)));
         let mut response = follow(transport, upstream, &url, headers).await.map_err(|failure| match failure {
-            // The registry responded, so its scheme is correct.
+            // Do not report this as `NoConnection`, which would trigger the plain HTTP fallback. The registry
+            // responded, so its scheme is correct.
             Failure::NoConnection(reason) => Failure::unreachable(upstream, format!("its token server {reason}")),
             failure => failure,
         })?;

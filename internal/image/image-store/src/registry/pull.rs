@@ -84,7 +84,8 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
         images.await_earlier(digest, &earlier).await;
         images.read(&WantedBlob { digest, size: Some(size), repository }, range.start).await
     };
-    // Docker waits only briefly for the response headers.
+    // If this layer must wait for earlier ones, send the response headers first, because Docker waits only briefly for
+    // them.
     let chunks = if is_first {
         read.await.map_err(|error| shared.record_failure(error))?
     } else {
