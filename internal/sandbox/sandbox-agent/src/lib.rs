@@ -1,4 +1,5 @@
-//! Runs processes and file operations inside a sandbox on behalf of the daemon.
+//! Runs processes and file operations inside a sandbox (a short-lived container for untrusted code) on behalf of the
+//! daemon (`jacod`).
 //!
 //! The agent is PID 1 in the container. It has the same user and privileges as the processes that it starts, and holds
 //! no cluster keys. It is therefore not a security boundary: the container is. The daemon authorizes every caller, and
@@ -22,5 +23,6 @@ pub use messages::*;
 pub use server::serve;
 pub use uploads::STAGING_PREFIX;
 
-/// The TCP port on which the agent listens. E2B clients expect this port.
+/// The TCP port on which the agent listens. The clients of E2B, the hosted sandbox service whose API JACO implements,
+/// expect this port.
 pub const PORT: u16 = 49983;

@@ -1,4 +1,6 @@
 //! Runs as PID 1 in a sandbox. Usage: `jaco-agent ADDRESS GREETING [COMMAND…]`.
+//!
+//! The agent sends `GREETING`, a token that identifies its container, at the start of each connection.
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Starts the template's `command`, and forwards its output to the container log.
+//! Starts the `command` of the sandbox's template in jaco.yaml, and forwards its output to the container log.
 
 use std::io::{self, Read, Write};
 use std::process::Stdio;

@@ -15,7 +15,7 @@ wire_enum! {
     /// A request from the daemon. The reply is `Done` unless stated otherwise, and any request may get `Failed`.
     /// Relative paths are resolved against the home directory.
     Request {
-        /// Sets the owner's environment variables for all later processes.
+        /// Sets the environment variables from the sandbox's creation request for all later processes.
         1 Adopt(variables: Variables),
         /// Starts a process. Replies: `Started`, any number of `Output`, `Ended`. The connection then closes.
         2 Start(start: Start),

@@ -195,7 +195,7 @@ impl Process {
         }
     }
 
-    /// Waits for the process to exit, and notifies its followers.
+    /// Waits for the process to exit, and notifies the attached connections.
     pub(crate) fn finish(&self) {
         let exit = *self.exit.wait();
         let followers = locked(&self.followers).take();

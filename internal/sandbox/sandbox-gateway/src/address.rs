@@ -21,8 +21,8 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), HttpError> 
     let (label, domain) = host.split_once('.').unwrap_or_default();
     let target = match label {
         "api" => Some(Target::Api),
-        // For clients that use one URL for all sandboxes. Ports are not exposed here, because their pages would share
-        // one origin.
+        // For clients that use one URL for all sandboxes. Only the agent is reachable under this name. Other ports are
+        // not, because their pages would share one origin.
         "sandbox" => {
             text(headers, "e2b-sandbox-id").map(|id| Target::Port { id: id.to_owned(), port: jaco_sandbox_agent::PORT })
         }

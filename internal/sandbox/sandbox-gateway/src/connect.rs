@@ -29,7 +29,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// An idle stream gets a message this often, so that proxies do not close it.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// A handle to one sandbox whose token the caller has presented.
+/// A handle to one sandbox, for a caller that has presented its access token.
 #[derive(Clone)]
 pub(crate) struct SandboxHandle {
     pub(crate) sandboxes: Sandboxes,

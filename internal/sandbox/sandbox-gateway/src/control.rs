@@ -90,7 +90,7 @@ async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, HttpError> {
     let missing = "the X-API-Key header is missing; set E2B_API_KEY to `e2b_` followed by a token from `jaco token \
                    issue --role sandbox`";
     let authorization = authorization.ok_or_else(|| HttpError::new(StatusCode::UNAUTHORIZED, missing))?;
-    // The ingress sets this header.
+    // JACO's reverse proxy sets this header.
     let address = text(headers, "x-real-ip").and_then(|address| address.parse().ok());
     let services = api(authorization, address.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     Ok(Client::connect(Endpoint::InProcess(services)).await?)

@@ -1,7 +1,8 @@
-//! Serves requests to a deployment's sandbox domain: the E2B protocol, and the ports of each sandbox.
+//! Serves requests to a deployment's sandbox domain: the API of E2B (a hosted sandbox service whose SDKs work with
+//! JACO), and the ports of each sandbox.
 //!
-//! The ingress forwards the requests here over loopback, so TLS, HTTP/2 and client limits work as on any route. The
-//! host determines the target:
+//! The ingress (JACO's reverse proxy) forwards the requests here over loopback, so TLS, HTTP/2 and client limits work
+//! as on any route. The host determines the target:
 //!
 //! | Host | Purpose | Authorization |
 //! |---|---|---|

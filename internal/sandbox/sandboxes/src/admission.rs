@@ -1,7 +1,7 @@
 //! Limits an owner's concurrent container starts to the number of sandboxes that the owner may still create.
 //!
-//! Writing the record enforces the per-owner limit, but only after the container has started. Without this module,
-//! twenty calls would start twenty containers even if only three may get a record.
+//! Writing a sandbox's record to the cluster state enforces the per-owner limit, but only after the container has
+//! started. Without this module, twenty calls would start twenty containers even if only three may get a record.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Communicates with a sandbox's agent, which code in the sandbox may have compromised.
+//! Communicates with a sandbox's agent (its PID 1), which code in the sandbox may have compromised.
 //!
 //! A frame's size is checked before it is read, and failure messages are sanitized for terminals. Callers apply
 //! timeouts.

@@ -14,7 +14,7 @@ use crate::error::{InternalError, RequestError};
 use crate::template::Template;
 use crate::{Sandboxes, describe, records, relay};
 
-/// How long a node waits for its view to catch up before it reports that a sandbox does not exist.
+/// How long a node waits for its copy of the cluster state to catch up before it reports that a sandbox does not exist.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running sandbox with its tokens, for a request that presents one of them or needs none.
@@ -46,7 +46,7 @@ impl Sandboxes {
         let view = store.linearizable_view().await.map_err(|error| error.user_error())?;
         let template = Template::find(&view, &requester.deployments, &request.deployment, &request.template)?;
         if request.dry_run {
-            // The containers of a dry run count toward no owner's limit.
+            // Require the deployer role, because the containers of a dry run count toward no owner's limit.
             if !requester.permissions.role.allows(Role::Deployer) {
                 return Err(RequestError::DryRunDenied.into());
             }
@@ -56,7 +56,8 @@ impl Sandboxes {
         let capacity = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
         let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
         let permit = self.admission.acquire(prefix.clone(), capacity).await;
-        // Check for a retry before reporting the limit, because the first request may have taken the owner's last slot.
+        // Check for a retry before reporting the limit, because the first request may have created the last sandbox
+        // that the owner's limit allows.
         let request_hash = records::request_hash(&request, requester);
         if let Some(existing) = records::find_by_request_hash(&store.view(), &prefix, request_hash, clock.now_ms()) {
             return self.with_tokens(existing);

@@ -138,7 +138,7 @@ impl Peers for FakeMachine {
     }
 }
 
-/// Returns the first node's encryption keys, with the data key record that the cluster state needs for them.
+/// Returns the first node's encryption keys, and the matching `DataKey` record to store in the cluster state.
 pub fn encryption_of_first_node(meta: &ClusterMeta) -> (Encryption, DataKey) {
     let (secret, recovery) = (EncryptionSecretKey::generate().unwrap(), RecoveryKey::generate().unwrap());
     let ca = Authority::generate(&meta.cluster_id, 1_800_000_000_000).unwrap();

@@ -1,9 +1,11 @@
-//! Provides sandboxes: short-lived containers that belong to an owner.
+//! Provides sandboxes: short-lived containers for untrusted code. Each is created from a *template* in jaco.yaml, and
+//! belongs to an *owner*, by default the identity that created it.
 //!
 //! A sandbox consists of a container and one record in the cluster state, with this lifecycle:
 //!
-//! 1. The node that receives the request chooses a node, which *offers* a container, either from its warm pool or newly
-//!    started. The container gets its random ID when it is created, and that ID has not been revealed to anyone.
+//! 1. The node that receives the request chooses a node, which *offers* (reserves) a container, either from its pool of
+//!    pre-started (*warm*) containers or newly started. The container gets its random ID when it is created, and that
+//!    ID has not been revealed to anyone.
 //! 2. The requesting node writes the record. Its key contains a *slot*, a number below the per-owner limit, so
 //!    enforcing that limit needs no lock.
 //! 3. The sandbox's node removes the container when the record is stopped, deleted or expired. It also removes an

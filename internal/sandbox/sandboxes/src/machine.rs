@@ -47,7 +47,7 @@ pub struct SandboxInfo {
 pub trait Machine: Send + Sync + 'static {
     /// Returns whether this node has ever started a sandbox. If not, there can be no leftover containers.
     fn has_been_used(&self) -> bool;
-    /// Checks that Docker has the template's runtime, and pulls its image.
+    /// Checks that Docker has the template's OCI runtime, and pulls its image.
     fn prepare<'a>(&'a self, template: &'a Template) -> BoxFuture<'a, Result<(), UserError>>;
     /// Starts an isolated container that runs the agent.
     fn start<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, UserError>>;
@@ -59,7 +59,7 @@ pub trait Machine: Send + Sync + 'static {
     fn list(&self) -> BoxFuture<'_, Result<Vec<SandboxInfo>, UserError>>;
     /// Streams the Docker IDs of containers as they exit. The stream ends when an exit may have been missed.
     fn exits(&self) -> BoxStream<'_, String>;
-    /// Removes the networks without containers, except those of these egress types.
+    /// Removes the networks without containers, except those for the egress policies in `kept`.
     fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>>;
     /// Sets the sandboxes whose output is stored.
     fn follow_logs(&self, containers: Vec<LoggedContainer>);

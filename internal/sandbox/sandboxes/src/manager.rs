@@ -1,5 +1,8 @@
 //! Starts, assigns and removes this node's sandbox containers.
 //!
+//! A *warm* container is pre-started and waits in a pool. An *offered* container is reserved for a new sandbox whose
+//! record is not in the cluster state yet. A *leftover* container was started before `jacod` last restarted.
+//!
 //! Each Docker call runs in a task that the manager owns, so no container is leaked when a caller disconnects.
 
 mod inventory;
@@ -169,7 +172,8 @@ impl ContainerManager {
         let deadline = Instant::now() + AGENT_START_TIMEOUT;
         let mut attempts = 0;
         let reason = loop {
-            // A packet that arrives before the sandbox's network is up gets no response at all.
+            // Use a short timeout and retry, because a packet that arrives before the sandbox's network is up gets no
+            // response at all.
             let dialed = timeout(20 * AGENT_POLL_INTERVAL, dial(&info, None)).await;
             if matches!(dialed, Ok(Ok(_))) {
                 return Ok(info);
@@ -189,7 +193,8 @@ impl ContainerManager {
         Err(reason.into())
     }
 
-    /// Connects to the agent of a sandbox on this node, once the view has reached `index`.
+    /// Connects to the agent of a sandbox on this node, once this node's cluster state has reached the Raft log
+    /// `index`.
     pub(crate) async fn connect(&self, id: &SandboxId, index: u64) -> Result<Agent, UserError> {
         drop(timeout(AGENT_TIMEOUT, self.parts.store.reached(index)).await);
         let (info, connections) = {
@@ -293,7 +298,8 @@ impl ContainerManager {
         let key = template.key();
         let has_failed = self.inventory().failures.contains_key(&key);
         let filled = match template.settings.pool {
-            // Only a successful start shows that a failure is resolved.
+            // Start a container even though the template has no pool, because only a successful start shows that a
+            // failure is resolved.
             0 if has_failed => self.start_and_remove(template.clone()).await.map(drop),
             0 => self.prepare(&template).await,
             _ => self.start(template.clone(), true).await.map(drop),
@@ -320,7 +326,7 @@ impl ContainerManager {
         self.inventory().failures.iter().map(|(key, (_, reason, _))| (key.clone(), reason.clone())).collect()
     }
 
-    /// Returns the egress types whose networks must be kept, or `None` while that is unknown or a container is
+    /// Returns the egress policies whose networks must be kept, or `None` while that is unknown or a container is
     /// starting.
     pub(crate) fn needed_networks(&self) -> Option<BTreeSet<Egress>> {
         let inventory = self.inventory();
@@ -346,7 +352,8 @@ impl ContainerManager {
     }
 }
 
-/// Connects to an agent. Sends nothing until the greeting proves that the address still belongs to this container.
+/// Connects to an agent. Sends nothing until the agent's first message (its greeting) proves that the address still
+/// belongs to this container.
 async fn dial(info: &SandboxInfo, permit: Option<OwnedSemaphorePermit>) -> io::Result<Agent> {
     let address = info.address.ok_or(io::ErrorKind::NotConnected)?;
     let mut agent = Agent::new(TcpStream::connect((address, jaco_sandbox_agent::PORT)).await?, permit);

@@ -11,7 +11,8 @@ use crate::Sandboxes;
 use crate::error::{RequestError, Unavailable};
 use crate::template::{NO_NODE, Template};
 
-/// How many nodes are asked for a pooled container, and the timeout for each. A slower node may be dead.
+/// Maximum number of nodes that are asked for a pre-started (pooled) container, and the timeout for each. A slower node
+/// may be dead.
 const MAX_WARM_NODES: usize = 8;
 const WARM_START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to start a container while other nodes remain to be tried. It may be pulling the image.

@@ -112,11 +112,13 @@ fn check_ttl(ttl_ms: u64, lifetime_ms: u64, settings: &SandboxTemplate) -> Resul
     Err(RequestError::InvalidTtl { max_ttl: Duration::from_millis(settings.max_ttl_ms) })
 }
 
-/// Returns the slots that this owner's next sandbox may use. The list is never empty.
+/// Returns the slots that this owner's next sandbox may use. A slot is a number below `max_per_owner` that is part of
+/// the record's key. The list is never empty.
 pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, RequestError> {
     let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
     let limit = template.settings.max_per_owner;
-    // After the limit is lowered, some sandboxes have slots above it.
+    // Count the live sandboxes instead of the free slots. After the limit is lowered, some sandboxes have slots above
+    // it.
     let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
     let capacity = (limit as usize).saturating_sub(live);
     if capacity == 0 {

@@ -1,4 +1,4 @@
-//! Relays agent connections between nodes through the mesh.
+//! Relays connections to sandbox agents between nodes, through the WireGuard mesh.
 //!
 //! Each relay uses its own TCP connection, so a stalled one blocks no other, and none shares resources with consensus
 //! traffic. The firewall allows only nodes to reach a mesh address.
@@ -45,7 +45,7 @@ pub(crate) async fn connect(view: &View, sandbox: &Sandbox) -> Result<Agent, Use
         agent.reply().await.map(|_done| agent)
     };
     match timeout(CONNECT_TIMEOUT, open).await {
-        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(unresponsive("is not responding through the mesh")),
+        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(unresponsive("is not responding through the WireGuard mesh")),
         Ok(opened) => Ok(opened?),
     }
 }

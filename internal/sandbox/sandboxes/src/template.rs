@@ -1,4 +1,5 @@
-//! Finds sandbox templates, and the nodes on which their sandboxes may start. Does no I/O.
+//! Finds sandbox templates (`sandboxes.templates` in jaco.yaml), and the nodes on which their sandboxes may start. Does
+//! no I/O.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,7 @@ impl Template {
         self.has_same_service(other) && container_settings(self) == container_settings(other)
     }
 
-    /// Returns whether both templates have the same image and runtime.
+    /// Returns whether both templates have the same image and OCI runtime.
     pub(crate) fn has_same_service(&self, other: &Template) -> bool {
         (&self.deployment, &self.name, &self.hash) == (&other.deployment, &other.name, &other.hash)
             && self.settings.runtime == other.settings.runtime

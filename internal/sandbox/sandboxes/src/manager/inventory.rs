@@ -18,9 +18,11 @@ const MAX_CONTAINERS: u32 = 500;
 const FIRST_UID: u32 = 70_000;
 /// The maximum number of concurrent connections to one agent.
 pub(super) const MAX_CONNECTIONS: usize = 128;
-/// How long an offered container waits for its record. The requesting node has timed out by then.
+/// How long a container that is reserved (*offered*) for a new sandbox waits for its record in the cluster state. The
+/// requesting node has timed out by then.
 const OFFER_TTL: Duration = Duration::from_secs(60);
-/// How long a leftover container waits for its record, from the moment the view is known to be current.
+/// How long a container from before the daemon's restart waits for its record, from the moment this node's cluster
+/// state is known to be current.
 const LEFTOVER_TTL: Duration = Duration::from_secs(3);
 /// The delay before retrying a template that failed.
 const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -175,7 +177,7 @@ impl Inventory {
             }
             let warm = self.tracked.values().filter(|tracked| tracked.is_warm_for(template)).count();
             let missing = (template.settings.pool as usize).saturating_sub(warm);
-            // A single attempt shows whether the template works at all.
+            // Make only one attempt for a new or failed template, which shows whether it works at all.
             let wanted =
                 if self.is_prepared(template) && failure.is_none() { missing.min(MAX_CONCURRENT_FILLS) } else { 1 };
             for _ in self.filling.iter().filter(|other| **other == key).count()..wanted {
