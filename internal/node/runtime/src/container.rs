@@ -111,7 +111,8 @@ pub enum CreateError {
 
 /// Returns the name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
-    // Only the current replica uses the fixed `container_name`; outgoing containers and standby replicas do not.
+    // Only the current replica uses the fixed `container_name`; a container that is being replaced does not, nor does a
+    // standby replica (a temporary stand-in for one on an unresponsive node).
     match &service.container.container_name {
         Some(fixed) if desired.role == jaco_types::ReplicaRole::Current => fixed.clone(),
         Some(_) | None => desired.id.to_string(),
@@ -216,8 +217,8 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
         (label::REPLICA_INDEX.to_owned(), desired.index.to_string()),
         (label::RAFT_INDEX.to_owned(), input.raft_index.to_string()),
         (label::SPEC_HASH.to_owned(), desired.spec_hash.to_string()),
-        // The runtime mounts and deletes the volumes in this label. Always set it, so that neither the spec nor the
-        // image can list any.
+        // `jacod` mounts and deletes the volumes in this label. Always set it, so that neither the spec nor the image
+        // can list any.
         (label::LEFTOVER_VOLUMES.to_owned(), String::new()),
     ]);
     labels

@@ -1,4 +1,4 @@
-//! Defines the runtime's interface to the container engine.
+//! Defines this crate's interface to Docker (the *engine*).
 //!
 //! [`DockerEngine`] talks to a real Docker daemon, and `FakeEngine` replaces it in tests. [`Engine`] combines one trait
 //! per topic. Each topic has a file of the same name here, in `docker` and in `fake`.
@@ -6,7 +6,7 @@
 //! Requests and responses use this crate's types. Only the driver in `docker` depends on the Docker client library, so
 //! upgrading the library affects nothing else.
 //!
-//! Invariants: every call has a timeout, and no response causes a panic. An error distinguishes an unreachable engine,
+//! Invariants: every call has a timeout, and no response causes a panic. An error distinguishes a failed connection,
 //! a rejected call and a missing object, because the reconciler handles each differently.
 
 mod commands;
@@ -74,11 +74,10 @@ pub struct EngineVersion {
     pub api: ApiVersion,
 }
 
-/// The future that an engine call returns.
+/// The future that a Docker call returns.
 type Call<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
 
-/// The calls that the runtime makes to a container engine. Dropping a future abandons the call, but the engine may
-/// still execute it.
+/// The calls that this crate makes to Docker. Dropping a future abandons the call, but Docker may still execute it.
 ///
 /// A `dyn Engine` provides the methods of all its supertraits. With a concrete engine, the trait that defines the
 /// method must be in scope.
@@ -97,9 +96,9 @@ pub trait Engine:
 {
     /// Reconnects and negotiates the API version.
     fn version(&self) -> Call<'_, EngineVersion>;
-    /// Checks that the engine responds.
+    /// Checks that Docker responds.
     fn ping(&self) -> Call<'_, ()>;
-    /// Whether the engine confines its containers with SELinux.
+    /// Whether Docker confines its containers with SELinux.
     fn has_selinux(&self) -> Call<'_, bool> {
         Box::pin(std::future::ready(Ok(false)))
     }

@@ -1,4 +1,4 @@
-//! Builds the host configuration of a create request: mounts, limits, namespaces and privileges.
+//! Builds the `HostConfig` of Docker's create-container request: mounts, limits, namespaces and privileges.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ use crate::network::RESOLV_CONF;
 const MAX_LOG_SIZE: (&str, &str) = ("max-size", "10m");
 const MAX_LOG_FILES: (&str, &str) = ("max-file", "3");
 
-/// Uses one clock for TCP timestamps instead of a per-destination offset. Two addresses may be redirected to the same
-/// replica, which would otherwise mistake a new connection for a delayed packet of an earlier one and refuse it (ADR
-/// 27).
+/// Uses one clock for TCP timestamps instead of a per-destination offset. DNAT may map two addresses to one replica.
+/// With per-destination offsets, the replica would mistake a new connection for a delayed packet of an earlier one and
+/// refuse it (ADR 27).
 const TCP_TIMESTAMPS_SYSCTL: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
 
 /// Only Docker clients understand this option. The Docker daemon expects lists of masked paths instead.
@@ -37,8 +37,8 @@ pub(super) fn config(input: CreateInput<'_>, omitted: &mut Vec<&'static str>) ->
         annotations: if input.api >= ANNOTATIONS_API { spec.annotations.clone() } else { BTreeMap::new() },
         init: spec.init,
         log: Some(log(spec.logging.as_ref())),
-        // Only the runtime restarts containers. Docker would also restart a replica that was rescheduled to another
-        // node.
+        // `jacod` restarts containers itself, so Docker's restart policy is off. Docker would also restart a replica
+        // that was rescheduled to another node.
         forbids_restart: true,
         auto_remove: false,
     })
@@ -63,8 +63,9 @@ fn name_resolution(input: CreateInput<'_>) -> NetworkSettings {
     let spec = &input.service.container;
     NetworkSettings {
         mode: None,
-        // Docker's embedded DNS responds at 127.0.0.11 until the container's rules are installed. It must forward
-        // queries for containers on other nodes.
+        // Docker's embedded DNS responds at 127.0.0.11 until JACO installs the firewall rule in the container that
+        // redirects this address. Until then, it needs the node's resolver as its upstream to resolve containers on
+        // other nodes.
         dns: input.addressing.resolver.iter().map(ToString::to_string).chain(spec.dns.clone()).collect(),
         dns_search: spec.dns_search.clone(),
         dns_options: spec.dns_options.clone(),
@@ -118,7 +119,7 @@ fn resolv_conf(input: CreateInput<'_>) -> Option<NewMount> {
     Some(NewMount {
         source: MountSource::Bind { path: input.addressing.resolv_conf.clone()?, propagation: None },
         target: RESOLV_CONF.to_owned(),
-        // The file is on the daemon's disk, which a container must not fill.
+        // Mount it read-only, because the file is on `jacod`'s disk, which a container must not fill.
         read_only: Some(true),
     })
 }
@@ -152,7 +153,8 @@ fn log(logging: Option<&Logging>) -> LogSettings {
         };
     };
     let mut options = options.clone();
-    // `json-file` keeps one file by default, so each rotation would delete lines that are not stored yet.
+    // `json-file` keeps one file by default, so each rotation would delete lines that JACO's log collector has not read
+    // yet.
     if options.contains_key(MAX_LOG_SIZE.0) && driver.as_deref().is_none_or(|driver| driver == "json-file") {
         let (key, value) = entry(MAX_LOG_FILES);
         options.entry(key).or_insert(value);
@@ -171,8 +173,8 @@ fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
         .collect()
 }
 
-/// Returns the binds and the mounts. A bind mount whose source may need to be created uses Docker's short syntax, the
-/// only one that creates directories in every version.
+/// Returns the binds and the mounts. A bind mount whose source may need to be created uses `HostConfig.Binds` (the `-v`
+/// syntax), the only form that creates directories in every version.
 fn mounts(
     input: CreateInput<'_>,
     omitted: &mut Vec<&'static str>,

@@ -1,4 +1,4 @@
-//! Builds the create request for a sandbox container. Does no I/O.
+//! Builds the create request for a sandbox, a short-lived container for untrusted code. Does no I/O.
 //!
 //! Only the image, command and environment of the template's service are used. Nothing that a sandbox can write to is
 //! on the node's disk.
@@ -47,7 +47,7 @@ pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> 
     let SandboxContainer { service, user, .. } = sandbox;
     let user_variables = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
     let variables = service.environment.iter().map(|(name, value)| format!("{name}={value}"));
-    // An image could set this label, and the runtime would mistake the container for a replica.
+    // Clear the replica ID label. An image could set it, and the reconciler would mistake the container for a replica.
     let labels = sandbox.labels.clone().into_iter().chain([(label::REPLICA_ID, String::new())]);
     NewContainer {
         image: service.engine_image(),

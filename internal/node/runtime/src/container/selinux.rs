@@ -1,11 +1,11 @@
 //! Requests SELinux relabeling for the files that the node mounts into a container. Does no I/O.
 //!
 //! Under SELinux, a container cannot read anything below `/var/lib` or `/run`, so it would lack its `resolv.conf`,
-//! secrets and project files. Docker only relabels bind mounts that use the short syntax.
+//! secrets and project files. Docker only relabels bind mounts that are listed in `HostConfig.Binds` (the `-v` syntax).
 
 use crate::engine::{FileSystems, MountSource, NewMount};
 
-/// Converts the bind mounts of `managed_files` to the short syntax with `z`, the shared label, because replicas share
+/// Converts the bind mounts of `managed_files` to the `-v` syntax with `z`, the shared label, because replicas share
 /// files. Other host paths are not relabeled, since that could lock out the host's own processes.
 pub(crate) fn label(file_systems: &mut FileSystems, managed_files: &[String]) {
     let short_form = |mount: &NewMount| {

@@ -1,4 +1,4 @@
-//! Defines the engine calls that run commands in containers.
+//! Defines the Docker calls that run commands in containers.
 
 use std::pin::Pin;
 

@@ -1,4 +1,4 @@
-//! Defines the engine calls that manage containers.
+//! Defines the Docker calls that manage containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ pub enum ProcessState {
     Transitioning,
     /// Exited.
     Exited,
-    /// The engine could not remove it.
+    /// Docker could not remove it.
     Dead,
 }
 
@@ -36,7 +36,7 @@ pub enum Health {
     Unhealthy,
 }
 
-/// An inspected container. Times are in milliseconds since the Unix epoch, on the engine's clock.
+/// An inspected container. Times are in milliseconds since the Unix epoch, on Docker's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
     /// The container ID.
@@ -73,7 +73,7 @@ pub struct Container {
     pub networks: BTreeMap<String, Option<IpAddr>>,
     /// The host path of the network namespace. Empty if the container has none of its own.
     pub network_namespace: String,
-    /// The host path of the daemon's file that is mounted as `/etc/resolv.conf`.
+    /// The host path of the file from `jacod` that is mounted as `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
     /// IDs of the containers whose namespaces this one shares.
     pub namespace_peers: Vec<String>,
@@ -98,28 +98,28 @@ pub struct Container {
     pub files: ContainerFiles,
 }
 
-/// The files that the daemon has provided to a container.
+/// The files that `jacod` has provided to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerFiles {
-    /// The daemon-managed directories that the container mounts. They are excluded from [`Container::sources`].
+    /// The `jacod`-managed directories that the container mounts. They are excluded from [`Container::sources`].
     pub directories: BTreeSet<std::path::PathBuf>,
     /// The subset of `directories` that contains the container's private copies of project files.
     pub copies: BTreeSet<std::path::PathBuf>,
     /// The names under which those private copies are recorded as data in the cluster state.
     pub copy_names: BTreeSet<String>,
-    /// Whether the container has modified its copy of a project file, which turns the copy into data.
+    /// Whether the container has modified its copy of a project file, so that the copy must be preserved like a volume.
     pub has_changed_copy: bool,
     /// Project files that were not updated, because a container had modified them.
     pub preserved_files: Vec<String>,
 }
 
 impl Container {
-    /// Returns the anonymous volumes that the container mounts or tracks, by mount path.
+    /// Returns the anonymous volumes that the container mounts or lists in `unmounted_volumes`, by mount path.
     pub fn kept_volumes(&self) -> BTreeMap<&String, &String> {
         self.unmounted_volumes.iter().chain(&self.anonymous_volumes).collect()
     }
 
-    /// Returns the names of the anonymous volumes and recorded files that the container mounts.
+    /// Returns the names of the anonymous volumes and modified project files that the container mounts.
     pub fn anonymous_data(&self) -> impl Iterator<Item = &String> {
         self.anonymous_volumes.values().chain(&self.files.copy_names)
     }

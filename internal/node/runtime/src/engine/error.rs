@@ -1,4 +1,4 @@
-//! Defines and classifies the errors of engine calls.
+//! Defines and classifies the errors of Docker calls.
 
 use jaco_types::{ErrorCode, UserError};
 
@@ -24,10 +24,10 @@ const INVALID_CONTAINER_ERRORS: [&str; 8] = [
     "/proc/sys/",
 ];
 
-/// Why a call to the engine failed.
+/// Why a call to Docker failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// The engine did not accept the connection, or the connection broke.
+    /// Docker did not accept the connection, or the connection broke.
     #[error("cannot connect to the Docker daemon at {socket}: {reason}")]
     Unreachable {
         /// Path of the socket.
@@ -35,7 +35,7 @@ pub enum EngineError {
         /// The cause, as reported by the operating system.
         reason: String,
     },
-    /// The engine did not respond in time.
+    /// Docker did not respond in time.
     #[error("Docker operation \"{operation}\" timed out after {seconds} s")]
     Timeout {
         /// The call.
@@ -46,24 +46,24 @@ pub enum EngineError {
     /// The object does not exist.
     #[error("{message}")]
     NotFound {
-        /// The engine's message.
+        /// Docker's message.
         message: String,
     },
     /// The state of the object does not allow the call, or its name is taken.
     #[error("{message}")]
     Conflict {
-        /// The engine's message.
+        /// Docker's message.
         message: String,
     },
-    /// The engine rejected the call or failed to execute it.
+    /// Docker rejected the call or failed to execute it.
     #[error("{message}")]
     Rejected {
         /// The HTTP status, or 0 if the error arrived within a stream.
         status: u16,
-        /// The engine's message.
+        /// Docker's message.
         message: String,
     },
-    /// The engine's response could not be parsed.
+    /// Docker's response could not be parsed.
     #[error("invalid response from Docker to \"{operation}\": {reason}")]
     Invalid {
         /// The call.
@@ -77,12 +77,12 @@ impl EngineError {
     /// The status of a pull that JACO aborted to keep Docker's disk from filling up.
     pub(crate) const INSUFFICIENT_STORAGE: u16 = 507;
 
-    /// Whether the engine itself is unreachable, as opposed to rejecting this call.
+    /// Whether Docker itself is unreachable, as opposed to rejecting this call.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, EngineError::Unreachable { .. })
     }
 
-    /// Whether the engine rejected a network because its subnet overlaps another network's.
+    /// Whether Docker rejected a network because its subnet overlaps another network's.
     pub fn is_overlap(&self) -> bool {
         match self {
             EngineError::Rejected { message, .. } | EngineError::Conflict { message } => message.contains("overlap"),

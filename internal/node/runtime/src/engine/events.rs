@@ -1,4 +1,4 @@
-//! Defines the engine calls that report container events.
+//! Defines the Docker calls that report container events.
 
 use futures_util::stream::BoxStream;
 
@@ -22,14 +22,14 @@ pub struct ContainerEvent {
 pub struct SentSignal {
     /// The signal number, or 0 if Docker reports none.
     pub number: i32,
-    /// Milliseconds since the Unix epoch, on the engine's clock.
+    /// Milliseconds since the Unix epoch, on Docker's clock.
     pub at_ms: u64,
 }
 
-/// The engine's history from before the runtime connected.
+/// Docker's history from before `jacod` connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineHistory {
-    /// When the engine started, in milliseconds since the Unix epoch, if known.
+    /// When Docker started, in milliseconds since the Unix epoch, if known.
     pub started_at_ms: Option<u64>,
     /// Recent `kill` events. Docker keeps its last 256 events of all kinds in memory.
     pub signals: Vec<ContainerEvent>,
@@ -45,6 +45,6 @@ pub trait EngineEvents {
         value: &'a str,
         since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>>;
-    /// Returns the history that the engine still has for containers with this label value.
+    /// Returns the history that Docker still has for containers with this label value.
     fn history<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EngineHistory>;
 }

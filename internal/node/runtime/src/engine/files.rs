@@ -1,4 +1,4 @@
-//! Defines the engine calls that access files in containers.
+//! Defines the Docker calls that access files in containers.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;

@@ -1,4 +1,4 @@
-//! Defines the engine calls that manage images.
+//! Defines the Docker calls that manage images.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

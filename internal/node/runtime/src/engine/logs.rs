@@ -1,4 +1,4 @@
-//! Defines the engine calls that read container logs.
+//! Defines the Docker calls that read container logs.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;

@@ -1,4 +1,4 @@
-//! Defines the engine calls that manage networks.
+//! Defines the Docker calls that manage networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

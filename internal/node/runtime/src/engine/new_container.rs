@@ -1,7 +1,7 @@
 //! Describes a container to create.
 //!
-//! The driver omits `None` as well as empty lists and maps. Where an empty list must be sent, the field is an `Option`
-//! of a list: Docker distinguishes empty from absent, and older versions do so in more places.
+//! The Docker request omits `None` as well as empty lists and maps. Where an empty list must be sent, the field is an
+//! `Option` of a list: Docker distinguishes empty from absent, and older versions do so in more places.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -115,7 +115,7 @@ pub struct HostSettings {
 pub struct FileSystems {
     /// The mounts.
     pub mounts: Option<Vec<NewMount>>,
-    /// Bind mounts in the short syntax `source:target[:options]`. Only this syntax creates a missing source or relabels
+    /// Bind mounts in the `-v` syntax `source:target[:options]`. Only this syntax creates a missing source or relabels
     /// it for SELinux.
     pub binds: Option<Vec<String>>,
     /// The options of tmpfs mounts, by mount path.

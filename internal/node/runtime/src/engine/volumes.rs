@@ -1,4 +1,4 @@
-//! Defines the engine calls that manage volumes.
+//! Defines the Docker calls that manage volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Streams Docker's container events, and reads the events from before the runtime connected.
+//! Streams Docker's container events, and reads the events from before `jacod` connected.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -45,7 +45,7 @@ impl DockerEngine {
             ..Default::default()
         };
         let created = self.with_timeout("create exec", SHORT_TIMEOUT, docker.create_exec(container, options)).await?;
-        // Before API 1.42, Docker ignores this size, so the runtime sets it again after the start.
+        // Before API 1.42, Docker ignores this size, so it is set again after the start.
         let size =
             terminal.map(|size| format!(r#","ConsoleSize":[{},{}]"#, size.rows, size.columns)).unwrap_or_default();
         let body = format!(r#"{{"Detach":false,"Tty":{}{size}}}"#, terminal.is_some());
@@ -71,7 +71,7 @@ impl DockerEngine {
         Ok(StartedExec { id, input: Box::pin(write), output: output.chunks() })
     }
 
-    /// Waits for a command to exit. Polls Docker, because the runtime does not subscribe to `exec_*` events.
+    /// Waits for a command to exit. Polls Docker, because `jacod` does not subscribe to `exec_*` events.
     pub(super) async fn exit_code(&self, exec: &str) -> Result<i64, EngineError> {
         let docker = self.client().await?;
         let mut delay = MIN_POLL_DELAY;

@@ -14,8 +14,8 @@ fn has_anonymous_label(mount: &Mount) -> bool {
     labels.is_some_and(|labels| labels.contains_key(label::ANONYMOUS))
 }
 
-/// Returns the anonymous volumes that must be deleted explicitly with a container: those that it inherited or tracks,
-/// and with `include_created` also those that Docker created for it.
+/// Returns the anonymous volumes that must be deleted explicitly with a container: those that it inherited or that its
+/// label lists as unmounted, and with `include_created` also those that Docker created for it.
 pub(super) fn to_delete(found: &ContainerInspectResponse, include_created: bool) -> BTreeSet<String> {
     let host = found.host_config.as_ref();
     let labels = found.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();

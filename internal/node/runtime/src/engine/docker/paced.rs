@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
-/// Each followed container has a buffer of this size.
+/// The buffer size for each container whose log is being streamed.
 const READ_BYTES: usize = 8 << 10;
 /// The timer rounds this up to the next millisecond.
 const BATCH_DELAY: Duration = Duration::from_micros(1);
@@ -22,7 +22,8 @@ const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
 const MESSAGE_COST: usize = 600;
 /// Below this rate, a delay batches only a few short lines.
 const MIN_COST_PER_MS: usize = 4 << 10;
-/// Half of the socket buffer. Above this rate, a delay could block Docker, which would hide its actual rate.
+/// Half of the socket buffer. Above this rate, reads are not delayed: the buffer could fill up and block Docker, and
+/// the measured rate would then be too low.
 const MAX_COST_PER_MS: usize = 104 << 10;
 
 pub(super) struct PacedSocket {
