@@ -1,4 +1,5 @@
-//! Sends the guard's and the freezer's few requests to the Docker daemon.
+//! Sends requests to the Docker daemon for the guard (the watchdog that stops exclusive containers) and the freezer
+//! (which pauses containers for a backup).
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;

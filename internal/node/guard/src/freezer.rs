@@ -1,4 +1,5 @@
-//! Pauses containers for a backup, and unpauses them when the daemon requests it, goes away, or takes too long.
+//! Pauses containers for a backup, and unpauses them when the daemon (`jacod`) requests it, goes away, or takes too
+//! long.
 //!
 //! The freezer runs in its own container (docs/adr/0028) and uses a line-based protocol:
 //!

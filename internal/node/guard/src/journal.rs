@@ -1,4 +1,4 @@
-//! Writes the guard's messages to the journal.
+//! Writes the messages of `jacod guard` to the systemd journal.
 
 use std::io::Write as _;
 

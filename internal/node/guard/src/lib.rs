@@ -1,5 +1,5 @@
 //! Fences a node: stops its exclusive containers (replicas that must never run twice) when the node's lease expires,
-//! even if the daemon cannot.
+//! even if the daemon (`jacod`) cannot. The lease is the leader's time-limited permission to run them.
 //!
 //! The guard is a separate watchdog process, so it keeps working while the daemon is killed, paused or being upgraded.
 //!

@@ -1,4 +1,6 @@
-//! Runs the guard: waits for a new spec or the next deadline, and stops the containers whose deadline has passed.
+//! Runs the guard, the watchdog process that stops exclusive containers when the node's lease expires. It waits for the
+//! daemon (`jacod`) to write a new spec (the lease expiry and the container list) or for the next deadline, and stops
+//! the containers whose deadline has passed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -118,7 +120,8 @@ pub fn run_with(options: &GuardOptions, processes: &mut dyn Processes) -> Result
         let lock = dir.lock()?;
         let last = Guard::new(options, &dir)?.watch(processes)?;
         drop(lock);
-        // Before the lock was released, the daemon may have written a new spec and relied on this guard.
+        // Read the spec once more. Before the lock was released, the daemon may have written a new spec and relied on
+        // this guard.
         if dir.read()?.is_none_or(|spec| spec.containers.is_empty() || spec == last) {
             return Ok(());
         }

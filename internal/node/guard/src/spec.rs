@@ -1,4 +1,5 @@
-//! Passes the lease and the containers that depend on it from the daemon to the guard, and starts the guard.
+//! Passes the node's lease and the containers that depend on it from the daemon (`jacod`) to the guard, and starts the
+//! guard. The guard is the watchdog process that stops those containers when the lease expires.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -1,4 +1,4 @@
-//! Executes one step of a plan against the container engine.
+//! Executes one step of a plan, such as creating, starting or stopping a replica's container, through Docker.
 //!
 //! Every step has a timeout. Whether it succeeds, fails or is interrupted, the next plan can continue from the state
 //! that it leaves.
@@ -206,10 +206,11 @@ impl StepRunner {
             }
             Step::Start { container, .. } => {
                 touched.push(container.clone());
-                // A reboot clears the firewall rules, and a user may have removed the networks.
+                // Set up the networks before each start, because a reboot clears the firewall rules, and a user may
+                // have removed the networks.
                 self.prepare_networks(job).await?;
-                // A node without a leader must still start its containers. Their data mounts are recorded once a leader
-                // is elected.
+                // A node without a leader must still start its containers. Their anonymous volumes and writable files
+                // are recorded once a leader is elected.
                 if let Err(error) = self.report_data_mounts(job, true).await {
                     tracing::debug!(replica = %job.id, %error, "cannot record the replica's anonymous volumes yet");
                 }
@@ -238,7 +239,8 @@ impl StepRunner {
                 self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
                 self.logs.read_to_end(container).await;
-                // Record the owner of the data first: only the container's labels identify it.
+                // Record which replica owns the anonymous volumes and modified files before removing the container,
+                // because only its labels identify that replica.
                 self.report_data_mounts(job, false).await.map_err(|error| StepError::Denied(error.message))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);
@@ -253,8 +255,8 @@ impl StepRunner {
         self.files.report_data_mounts(&data_mounts).await
     }
 
-    /// Checks that an exclusive replica may start now. Other replicas always may. The start must follow immediately,
-    /// because the permission may expire soon.
+    /// Checks that an exclusive replica (one that must never run twice) may start now. Other replicas always may. The
+    /// start must follow immediately, because the permission may expire soon.
     async fn confirm_start(&self, job: &Job) -> Result<(), StartDenied> {
         let Some((target, service)) = job.target.as_ref().zip(job.service()) else { return Ok(()) };
         if !service.exclusive {

@@ -36,17 +36,17 @@ pub use layout::Layout;
 pub(crate) use provide::LifecycleStage;
 use state_file::StateFile;
 
-/// The maximum number of preserved (container-modified) files listed in a replica's observation.
+/// The maximum number of preserved (container-modified) files listed in a replica's status report.
 const MAX_LISTED_FILES: usize = 10;
 
-/// The runtime's file settings. With the default value, a replica that mounts any files fails.
+/// The settings for project files and secrets. With the default value, a replica that mounts any files fails.
 #[derive(Default)]
 pub struct FileOptions {
     /// The directories on this node.
     pub layout: Layout,
     /// The path of the daemon binary, which helper containers run.
     pub executable: PathBuf,
-    /// The Docker socket, which the freezer mounts.
+    /// The Docker socket, which the freezer (the helper container that pauses containers for a backup) mounts.
     pub engine_socket: PathBuf,
     /// The store of project file archives.
     pub blobs: Option<Arc<Blobs>>,

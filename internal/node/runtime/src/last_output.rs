@@ -1,6 +1,6 @@
 //! Reads the last log lines of a failed container, truncated for the cluster state.
 //!
-//! They are committed together with the state change that they explain.
+//! They are written to the cluster state together with the state change that they explain.
 
 use std::collections::VecDeque;
 use std::time::Duration;

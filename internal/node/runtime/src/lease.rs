@@ -101,7 +101,7 @@ pub trait Guard: Send + Sync + 'static {
 /// The components that exclusive replicas need. A runtime without them never starts an exclusive replica.
 #[derive(Clone)]
 pub struct Exclusive {
-    /// The node's lease, renewed by its session.
+    /// The node's lease, renewed through its heartbeat stream to the leader.
     pub lease: LeaseHandle,
     /// The boot-time clock, on which leases expire.
     pub clock: Arc<dyn Clock>,
@@ -172,7 +172,7 @@ impl ExclusivePermits {
     }
 
     /// Returns the grace period for stopping a container now: `container_grace`, capped at the time left until its stop
-    /// deadline. Rounded down to whole seconds, because the engine rounds up.
+    /// deadline. Rounded down to whole seconds, because Docker rounds up.
     pub fn grace(&self, container_grace: Option<Duration>, now: Now) -> Duration {
         let time_to_stop = ExclusiveSlot::time_to_stop(container_grace).min(self.stop_within);
         let stop_by =

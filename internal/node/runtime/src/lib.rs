@@ -1,5 +1,9 @@
 //! Runs this node's replicas as containers and reports their states to the cluster.
 //!
+//! In this crate, *the runtime* is this part of `jacod`, not an OCI runtime such as `runc`, and *the engine* is Docker.
+//! A *view* is a snapshot of this node's copy of the cluster state. An *observation* is the status that the node
+//! reports for a replica. It is *committed* once Raft has added it to the cluster state.
+//!
 //! [`plan`](crate::plan()) decides what to do and [`container::config`] builds create requests; both are pure. The
 //! [`Engine`] executes the requests, and [`Runtime::run`] is the control loop that connects them. The loop wakes when
 //! the cluster state changes, when Docker sends an event, when a step finishes, and at deadlines. It also lists all
@@ -12,10 +16,10 @@
 //! - Each replica runs one step at a time, with a timeout. A step that hangs delays no other replica.
 //! - Observations are written only when they change, in at most five transactions per second, so an idle node writes
 //!   nothing.
-//! - A container's removal from routing is committed before it receives its stop signal, unless the commit takes longer
-//!   than 5 s or the lease of an exclusive container has expired.
-//! - An exclusive replica must never run twice. Its container is stopped when the node's lease expires or another node
-//!   takes its slot, the cluster-wide lock on the replica ([`ExclusivePermits`]).
+//! - A container receives its stop signal only after its removal from routing is committed. The exceptions are a commit
+//!   that takes longer than 5 s, and an exclusive container whose lease has expired.
+//! - An exclusive replica must never run twice. Its container is stopped when the node's lease from the leader expires,
+//!   or when another node takes its slot, the cluster-wide lock on the replica ([`ExclusivePermits`]).
 //!
 //! [`Runtime::run`] owns all tasks, and they stop with it. Dropping it never stops a container.
 

@@ -1,4 +1,4 @@
-//! Defines the runtime's interface to the component that manages the node's networks.
+//! Defines this crate's interface to the component that manages the node's networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -60,7 +60,7 @@ pub struct NetworkStatus {
 pub enum NetworkProblem {
     /// The firewall rules are not in effect. This is the only problem that prevents containers from starting.
     Isolation,
-    /// The mesh device or its routes cannot be set up.
+    /// The WireGuard mesh device or its routes cannot be set up.
     Mesh,
     /// Other nodes do not respond over the mesh.
     MeshPeers,
@@ -89,7 +89,7 @@ impl NetworkProblem {
             .contains(&self)
     }
 
-    /// All problems, each with its key in the node status details.
+    /// All problems, each with its key in the `details` map of the node's status.
     pub const KEYS: [(NetworkProblem, &str); 11] = [
         (NetworkProblem::Isolation, jaco_types::ISOLATION_DETAIL),
         (NetworkProblem::Mesh, jaco_types::MESH_DETAIL),
@@ -108,7 +108,7 @@ impl NetworkProblem {
 /// Why a replica's networks are unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
-    /// A call to the engine failed.
+    /// A call to Docker failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The node or the cluster is not ready. The replica waits and does not count as failed.

@@ -1,6 +1,9 @@
 //! Decides the next step for each replica, from the desired replicas, the containers and each replica's in-memory
 //! state. Does no I/O.
 //!
+//! An *observation* is the status that this node writes to the cluster state for a replica. *Health verification* is
+//! the period during a rollout in which a new container must prove healthy.
+//!
 //! [`NodeRecords::read`] reads the view, [`World::new`] updates the in-memory state, and [`plan()`] decides.
 //!
 //! A replica runs one step at a time. The next plan starts from the actual state, regardless of any crash, event or new
@@ -11,15 +14,16 @@
 //! Invariants:
 //! - A replica never has two containers without the `.old` suffix.
 //! - A serving container is left untouched until the image of its replacement is on this node.
-//! - A start-first container is stopped only after its replacement has passed health verification, which always ends
-//!   with a [`Step::Examine`].
+//! - In a `start-first` update, the old container is stopped only after its replacement has passed health verification,
+//!   which always ends with a [`Step::Examine`].
 //! - A container that may receive requests is stopped only after its removal from routing is committed, or after
 //!   [`WITHDRAW_TIMEOUT_MS`].
 //! - Until the local cluster state has caught up, only containers that have run before are started, and none is removed
 //!   or renamed.
 //! - Containers without this cluster's ID are never part of a plan.
-//! - An exclusive container that has lost its lease or slot is fenced (stopped) before any other step for its replica,
-//!   even without a leader.
+//! - An exclusive container (one that must never run twice) needs the node's lease and the replica's slot, a
+//!   cluster-wide lock. If it loses either, it is fenced (stopped) before any other step for its replica, even without
+//!   a leader.
 
 mod completion;
 mod delays;
@@ -120,7 +124,7 @@ pub enum Step {
         /// The time between the stop signal and SIGKILL.
         grace: Duration,
     },
-    /// Stop and remove a container, together with the anonymous volumes that will have no record.
+    /// Stop and remove a container, together with the anonymous volumes that the cluster state will not track.
     Retire {
         /// The container ID.
         container: String,
@@ -157,8 +161,8 @@ pub fn plan(world: &World<'_>) -> Plan {
     plan
 }
 
-/// Whether a step must wait for a backup's freeze to end. Lease expiry and shutdown take priority, and the backup fails
-/// if they stop a frozen container.
+/// Whether a step must wait for a backup to unpause the replica's containers. Lease expiry and shutdown take priority,
+/// and the backup fails if they stop a frozen container.
 fn waits_for_thaw(world: &World<'_>, id: &ReplicaId, step: &Step) -> bool {
     world.facts.frozen.contains(id) && world.facts.shutdown_since_ms.is_none() && !matches!(step, Step::Fence { .. })
 }
@@ -263,7 +267,8 @@ fn maintain(
                 return Next::Nothing;
             }
             let has_run_before = current.started_at_ms.is_some();
-            // The leader may have stopped a job run while this node was down.
+            // A job run waits for the current cluster state even if it has run before, because the leader may have
+            // stopped it while this node was down.
             let must_wait = (!has_run_before || wanted.desired.is_run())
                 && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
             if must_wait || lacks_permit(world, wanted) {
@@ -321,7 +326,8 @@ fn wait_until_stable(world: &World<'_>, memory: &ReplicaMemory) -> Next {
     match memory.running_since {
         Some((_, since)) if memory.failures > 0 || memory.is_flapping(world.facts.now) => {
             let served = world.facts.now.wall_ms.saturating_sub(since);
-            // With a longer `window` the failures remain, and the periodic resync is soon enough.
+            // Set no further deadline. If the restart policy has a longer `window`, the failures remain for now, and
+            // the periodic resync resets them soon enough.
             if served >= STABLE_UPTIME_MS {
                 return Next::Nothing;
             }

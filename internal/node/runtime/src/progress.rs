@@ -1,5 +1,5 @@
-//! Stores the runtime's counters, and replica state that is displayed but never committed: health check times, attempts
-//! and pull progress.
+//! Stores the reconciler's counters, and replica state that is displayed but never written to the cluster state: health
+//! check times, attempts and pull progress.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

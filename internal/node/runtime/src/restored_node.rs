@@ -1,4 +1,5 @@
-//! Blocks stateful containers on a node that was restored from a snapshot, until an operator accepts its data.
+//! Blocks stateful containers on a node that was restored from a disk snapshot, until an operator runs
+//! `jaco node accept-data`.
 
 use jaco_state::View;
 use jaco_types::{Node, NodeId, Reschedule, ServiceSpec};
@@ -6,7 +7,7 @@ use jaco_types::{Node, NodeId, Reschedule, ServiceSpec};
 use crate::error::MissingData;
 
 /// Fails if the service would run on data that was reverted. The spec does not reveal anonymous volumes or modified
-/// files, so the caller reports them.
+/// files, so the caller sets `has_anonymous_data` if there are any.
 pub(crate) fn check_data(
     view: &View,
     node: NodeId,

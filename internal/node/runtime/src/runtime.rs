@@ -1,4 +1,5 @@
-//! Exposes the runtime to the daemon: its options, its control loop, and access to exec, resource usage and counters.
+//! Exposes the runtime (the part of `jacod` that runs this node's containers) to the rest of the daemon: its options,
+//! its control loop, and access to exec, resource usage and counters.
 
 mod compose;
 mod engine_events;
@@ -58,7 +59,7 @@ pub use volumes::ListedVolume;
 
 /// The dependencies and settings of a runtime.
 pub struct Options {
-    /// The container engine.
+    /// The Docker client.
     pub engine: Arc<dyn Engine>,
     /// The cluster state.
     pub store: Arc<dyn Store>,
@@ -86,7 +87,7 @@ pub struct Options {
     pub max_concurrent_starts: usize,
     /// The interval between full container listings when nothing else happens.
     pub resync_interval: Duration,
-    /// The minimum average interval between observation transactions. Short bursts are allowed.
+    /// The minimum average interval between replica status reports to the cluster state. Short bursts are allowed.
     pub report_interval: Duration,
     /// The components that exclusive replicas need. If `None`, this node never starts an exclusive replica.
     pub exclusive: Option<Exclusive>,
@@ -133,7 +134,7 @@ impl Options {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
     /// One of its tasks panicked.
-    #[error("a container runtime task failed: {0}")]
+    #[error("a task of the container reconciler failed: {0}")]
     TaskFailed(String),
     /// The state store stopped before the runtime was asked to stop.
     #[error("the cluster state store stopped")]
@@ -256,7 +257,7 @@ impl Runtime {
         self.shared.runner.progress.clone()
     }
 
-    /// Returns the engine. Callers must use it only on this cluster's containers.
+    /// Returns the Docker client. Callers must use it only on this cluster's containers.
     pub fn engine(&self) -> &dyn Engine {
         &*self.shared.runner.engine
     }
@@ -291,8 +292,8 @@ impl Runtime {
         self.shared.images.clean_up(cleanup).await
     }
 
-    /// Ends a leftover freeze, updates the secrets of running containers, deletes the files of removed containers, and
-    /// reports written volumes.
+    /// Unpauses the containers that an interrupted backup left paused, updates the secrets of running containers,
+    /// deletes the files of removed containers, and reports written volumes.
     pub async fn maintain_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;
         let is_mounted = |path: &std::path::Path| {

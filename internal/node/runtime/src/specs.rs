@@ -12,7 +12,7 @@ pub trait SpecDecryptor: Send + Sync + 'static {
     /// Returns the spec of this revision with its encrypted parts decrypted.
     ///
     /// # Errors
-    /// Returns why the spec cannot be decrypted yet. The runtime retries.
+    /// Returns why the spec cannot be decrypted yet. The reconciler retries.
     fn decrypt(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String>;
 
     /// Returns a secret's value, or `None` while this node cannot decrypt it.

@@ -1,4 +1,4 @@
-//! Lets the runtime drain the requests to a container before stopping it.
+//! Lets the reconciler drain the requests to a container before stopping it.
 
 use std::time::Duration;
 

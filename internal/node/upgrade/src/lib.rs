@@ -20,9 +20,10 @@
 //!                 report, release upgrade lock ← restart ← restore `.prev` files ← failed ───────┘
 //! ```
 //!
-//! The *upgrade lock* is cluster-wide. A requested upgrade acquires it first, and renews it at the step shown above. If
-//! the binaries belong to a package, the package manager performs the steps from "write" to "rename". A daemon that
-//! systemd is not running is not started, so it needs neither the upgrade lock nor a health check.
+//! The *upgrade lock* is cluster-wide. An upgrade that the cluster requested acquires it before all other steps, and
+//! renews it at the step shown above. If the binaries belong to a package, the package manager performs the steps from
+//! "write" to "rename". A daemon that systemd is not running is not started, so it needs neither the upgrade lock nor a
+//! health check.
 //!
 //! In the *post-upgrade health check*, the new daemon has 60 s to stay healthy for 5 s without interruption: as the
 //! same process, with the installed version, and as a ready node if its predecessor was ready.
@@ -31,13 +32,14 @@
 //!
 //! - A release stays in memory, and nothing is written, until its signature and digest are verified. Otherwise the
 //!   release server, or a cluster admin who specifies one, could run code as root.
-//! - The version and the feature level come from the signed comment, and a downgrade must be explicitly allowed. An old
-//!   release's signature stays valid forever, so a server could offer a release with a known bug.
+//! - The version and the feature level (the newest stored format that the release supports) come from the signature's
+//!   trusted comment, and a downgrade must be explicitly allowed. An old release's signature stays valid forever, so a
+//!   server could offer a release with a known bug.
 //! - A release that does not support the cluster's feature level is rejected, because it could not read the cluster
 //!   state.
 //! - Only one node holds the upgrade lock at a time, because two simultaneous restarts may break the quorum. A node
-//!   proceeds without the lock only if its daemon is stopped or unresponsive, if its cluster does not support the lock,
-//!   with `--force` when the cluster cannot respond, or when a package has timed out waiting for it.
+//!   proceeds without the lock in only four cases: its daemon is stopped or unresponsive; its cluster does not support
+//!   the lock; `--force` is set and the cluster cannot respond; or a package script has timed out waiting for the lock.
 //! - The previous binaries and units are kept as hard links with the extension `.prev`, so a rollback copies nothing to
 //!   a disk that may be full. Existing `.prev` files are kept while the daemon is unresponsive, has failed, or runs a
 //!   version other than the installed one. Otherwise a rollback would restore untested binaries.

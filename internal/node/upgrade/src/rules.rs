@@ -5,7 +5,7 @@ use jaco_types::parse_version;
 use crate::error::VersionError;
 use crate::release::Metadata;
 
-/// The feature level of the node's stored state, which a release must support.
+/// The feature level (format version) of the node's stored state, which a release must support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoredLevel {
     /// The daemon reported its cluster's feature level.

@@ -128,7 +128,7 @@ enum InitialState {
 
 impl InitialState {
     async fn find(machine: &impl Machine) -> InitialState {
-        // Querying a stopped daemon would start it.
+        // Ask systemd first, because querying a stopped daemon would start it.
         match machine.unit_property("ActiveState").await.as_str() {
             "active" | "activating" => {}
             "failed" => return InitialState::Failed,
@@ -248,7 +248,8 @@ impl<'a, M: Machine> Upgrader<'a, M> {
     ) -> Result<(), UpgradeError> {
         if let Err(error) = manager.install(package, self.installation.layout, self.machine).await {
             let is_untouched = self.installation.version(self.machine).await.is_ok_and(|found| found == version_before);
-            // Untested binaries must not stay installed for the next boot.
+            // Roll back if the failed installation replaced the binaries, so that the next boot does not run untested
+            // ones.
             if !is_untouched {
                 self.installation.roll_back().ok();
             }

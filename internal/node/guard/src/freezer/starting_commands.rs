@@ -1,8 +1,8 @@
 //! Aborts an exec, such as a health check, whose container was paused while the exec was starting.
 //!
-//! The container runtime process waits for its frozen child. Debian 12's containerd 1.6.20 then responds to no request
-//! about that container, not even to unpause it, until the command times out, and most commands have no timeout. Docker
-//! 20.10 blocks in a similar way.
+//! The OCI runtime process, such as `runc`, waits for its frozen child. Debian 12's containerd 1.6.20 then responds to
+//! no request about that container, not even to unpause it, until the command times out, and most commands have no
+//! timeout. Docker 20.10 blocks in a similar way.
 
 use std::fs;
 
@@ -10,8 +10,8 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::processes::kill;
 
-/// Kills the runtime processes that are starting a command in one of these containers. Those commands fail. Commands
-/// that are already running are not affected.
+/// Kills the OCI runtime processes that are starting a command in one of these containers. Those commands fail.
+/// Commands that are already running are not affected.
 pub(super) fn abort(containers: &[&str]) {
     let Ok(entries) = fs::read_dir("/proc") else { return };
     for pid in entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)) {

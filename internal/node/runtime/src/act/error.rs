@@ -14,15 +14,15 @@ use crate::plan::Problem;
 /// Why a step failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StepError {
-    /// Docker is unavailable, or its state is stale. This is not a replica failure, and the step is retried when Docker
-    /// recovers.
+    /// Docker is unavailable, or the known container state is stale. This is not a replica failure, and the step is
+    /// retried when Docker recovers.
     EngineUnavailable(String),
     /// The image was removed between the pull and the container creation.
     ImageRemoved,
     /// The cluster does not currently allow this node to run the replica, or its spec cannot be decrypted yet. This is
     /// not a failure, and the step is retried.
     Denied(String),
-    /// A container under health verification does not accept connections on this port yet.
+    /// A container whose health a rollout is verifying does not accept connections on this port yet.
     PortClosed(u16),
     /// A problem that is reported to users.
     Problem(Problem),

@@ -1,4 +1,5 @@
-//! Runs the final check of a container's health verification.
+//! Runs the final check of health verification, the period during a rollout in which a new container must prove
+//! healthy.
 
 use std::net::SocketAddr;
 

@@ -30,7 +30,7 @@ pub(crate) struct Job {
     pub(crate) pre_stop: Vec<Hook>,
 }
 
-/// The desired replica that a job acts on.
+/// The desired replica that a [`Job`] acts on.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) desired: ReplicaDesired,
@@ -56,8 +56,8 @@ impl Target {
         view.spec(deployment, *revision).unwrap_or(&self.spec).services.get(service)
     }
 
-    /// Returns the spec with its placeholders expanded. For `jaco run`, also applies the command and removes the
-    /// settings that would conflict with the service's own containers.
+    /// Returns the spec with its placeholders (such as `{{ .Replica.ID }}`) expanded. For `jaco run`, also applies the
+    /// command and removes the settings that would conflict with the service's own containers.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
         if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
             let first_replica =

@@ -133,7 +133,7 @@ pub(crate) enum MissingData {
     InvalidCopy { reason: String },
     #[error("volume {volume} is on another node; {recovery_options}")]
     OnOtherNode { volume: String, recovery_options: String },
-    /// The node was restored from a snapshot, and no operator has accepted its data yet.
+    /// The node was restored from a disk snapshot, and no operator has run `jaco node accept-data` yet.
     #[error("{}", NodeMark::data_waits_message(hostname))]
     RestoredFromSnapshot { hostname: String },
 }

@@ -1,5 +1,5 @@
-//! Maintains the records of this node's anonymous volumes and modified files, and deletes anonymous volumes that were
-//! left empty.
+//! Maintains the cluster state records of this node's anonymous volumes and of the project files that containers have
+//! modified, and deletes anonymous volumes that were left empty.
 //!
 //! The rule: **written data is deleted only on request.** An anonymous volume counts as written from its first start
 //! until it is found empty while its containers are stopped. No container is removed before its data has a record.

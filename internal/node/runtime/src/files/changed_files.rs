@@ -1,5 +1,5 @@
-//! Finds the copies of project files that containers have modified, and moves the valid copy to where its replica
-//! mounts it.
+//! Finds the copies of project files that containers have modified, and moves the valid copy (the one that the cluster
+//! state selects) to where its replica mounts it.
 //!
 //! Each copy is a directory with a single file, and its state file contains the name of its record. A copy that just
 //! arrived or was displaced by another is *parked*: it is stored under the record name instead of in the replica's
@@ -37,8 +37,8 @@ impl Files {
         Ok(None)
     }
 
-    /// Returns the record name and project path of a container's copy, if the copy counts as data. The name is assigned
-    /// when the modification is first detected.
+    /// Returns the record name and project path of a container's copy, if the copy must be preserved because a
+    /// container has modified it. The name is assigned when the modification is first detected.
     pub(super) async fn name_changed_file(
         &self,
         data_mounts: &DataMounts,
@@ -52,7 +52,7 @@ impl Files {
         if let Some(name) = state_file.name {
             return Ok(Some((name, path)));
         }
-        // After `volume start-empty`, the replica has a record that is reserved for its next file.
+        // Reuse the replica's existing record, if any. `jaco volume start-empty` reserves one for its next file.
         let view = self.store.view();
         let owner = data_mounts.owner(OwnedData::File(path.clone()));
         let is_reserved = |copy: &&VolumeCopy| {

@@ -1,5 +1,8 @@
 //! Reconciles this node's volumes with their records: blocks containers from starting on an invalid copy, and reports
 //! which volumes were written to.
+//!
+//! A *copy* is one node's instance of a volume, and has a record in the cluster state. It is *outdated* if another copy
+//! has replaced it. A *recorded file* is a project file that a container has modified, and is tracked like a volume.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -127,7 +130,8 @@ impl Files {
             .map(|copy| copy.volume.clone())
             .chain(self.volumes_with_state_file())
             .collect();
-        // A node that rejoined has volumes without state files. No more can appear while the daemon runs.
+        // List Docker's volumes once, because a node that rejoined has volumes without state files. No more can appear
+        // while the daemon runs.
         let unlisted = view
             .cluster()
             .filter(|cluster| cluster.records_volumes() && !self.has_listed_volumes.load(Ordering::Relaxed));

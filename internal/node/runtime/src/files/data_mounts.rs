@@ -21,11 +21,11 @@ pub(crate) struct DataMounts {
     /// The anonymous volumes that the container mounts, by mount path.
     pub(super) mounted: BTreeMap<String, String>,
     /// Anonymous volumes that no replica mounts: those tracked in the container's label from before feature level 7, or
-    /// those of a finished run.
+    /// those of a standby replica or `jaco run` container that is being removed.
     pub(super) unmounted: BTreeMap<String, String>,
     /// The directories of the container's copies of project files, modified or not.
     pub(super) files: BTreeSet<PathBuf>,
-    /// Like `files`, for a finished run.
+    /// Like `files`, for a `jaco run` container that is being removed.
     pub(crate) orphaned_files: BTreeSet<PathBuf>,
     has_volumes_from: bool,
     /// Whether the container is running or about to start.
@@ -33,8 +33,9 @@ pub(crate) struct DataMounts {
 }
 
 impl DataMounts {
-    /// Returns `None` below feature level 7, and for a container that has no successor: a standby replica or a
-    /// `jaco run` container. A job run counts as a replica whose index is the run number.
+    /// Returns `None` below feature level 7, and for a container that has no successor: a standby replica (a temporary
+    /// stand-in for one on an unresponsive node) or a `jaco run` container. A job run counts as a replica whose index
+    /// is the run number.
     pub(crate) fn of(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -99,8 +100,8 @@ impl DataMounts {
     pub(super) fn record(&self, stored: Option<&VolumeCopy>, owned: VolumeCopy) -> Option<VolumeCopy> {
         let Some(stored) = stored else { return Some(owned) };
         let is_borrowed = self.has_volumes_from && !owned.is_file() && !self.is_owner_of(stored);
-        // During an upgrade, the container with `volumes_from` may have reported first, and the volume's owner may
-        // never run again.
+        // The container that declares a volume takes over its record even while it is stopped. During an upgrade, a
+        // container with `volumes_from` may have reported the volume first, and the real owner may never run again.
         let is_reclaimed = !self.has_volumes_from && !owned.is_file() && !self.is_owner_of(stored);
         if stored.is_superseded() || is_borrowed || !(self.is_up || is_reclaimed) || owned.writers.is_empty() {
             return None;

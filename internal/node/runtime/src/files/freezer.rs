@@ -1,4 +1,5 @@
-//! Runs `jacod freezer` in a container, and speaks the protocol that `jaco_guard::freeze` describes.
+//! Runs `jacod freezer`, which pauses containers for a backup, in its own container, and speaks the protocol that
+//! `jaco_guard::freeze` describes.
 
 use std::time::Duration;
 

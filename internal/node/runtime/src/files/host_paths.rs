@@ -19,7 +19,7 @@ use crate::plan::NodeRecords;
 
 /// The label in which Docker Compose stores the project of a container or volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
-/// The interval between polls for Compose projects. The runtime does not subscribe to the events of their containers.
+/// The interval between polls for Compose projects. `jacod` does not subscribe to the events of their containers.
 const COMPOSE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The Compose projects found by the last poll.

@@ -49,7 +49,7 @@ pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> NewMount {
     }
 }
 
-/// Returns the name of a directory that belongs to one replica and its outgoing container.
+/// Returns the name of a directory that belongs to one replica and the container that it is replacing.
 fn replica_dir_name(replica: &ReplicaDesired, subject: &str) -> String {
     directory_name(&replica.deployment, &replica.service, &replica.index, subject)
 }
@@ -83,7 +83,7 @@ impl Layout {
         self.files.join(directory_name(deployment, &owner.service, &owner.index, owner.data.path()))
     }
 
-    /// Returns the directory of a recorded file that no replica currently mounts.
+    /// Returns the directory of a modified project file that no replica currently mounts.
     pub(crate) fn parked_file(&self, name: &str) -> PathBuf {
         self.files.join(name)
     }

@@ -67,8 +67,8 @@ impl Files {
         Some(directories.collect())
     }
 
-    /// Deletes unused directories. `is_mounted` returns whether a container might mount a directory. A copy that a
-    /// container has modified counts as data and is kept.
+    /// Deletes unused directories. `is_mounted` returns whether a container might mount a directory. A copy of a
+    /// project file is kept if a container has modified it.
     pub(crate) async fn remove_unused(&self, is_mounted: impl Fn(&Path) -> bool) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let mut result = Ok(());
@@ -103,7 +103,7 @@ impl Files {
         self.delete_data(&location).await
     }
 
-    /// Deletes a location and its state file. The caller must hold its lock.
+    /// Deletes a directory or volume, and its state file. The caller must hold its lock.
     pub(crate) async fn delete_data(&self, location: &Location) -> Result<(), UserError> {
         let layout = &self.options.layout;
         match location {

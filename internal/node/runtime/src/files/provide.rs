@@ -20,7 +20,7 @@ pub(crate) enum LifecycleStage {
     Start,
 }
 
-/// The content that a location must have.
+/// The content that a location (a directory or volume) must have.
 #[derive(Debug, Clone, Copy)]
 enum Content<'a> {
     /// Exactly this archive, written once: read-only files, and data from `--copy-data`.
@@ -55,8 +55,8 @@ fn next_write<'a>(
         Content::Once(_) => return Err(FileError::ExistingData { path: state_file.path.clone() }),
         Content::Seed(blob, _) if is_new => Some((Operation::Seed(None), blob)),
         Content::Seed(blob, choice) => {
-            // Without a choice, the volume may be a restored or outdated copy whose seed was never compared with this
-            // one.
+            // If `seeds` in jaco.yaml makes no choice, merge only an archive that this volume has had before. The
+            // volume may be a restored or outdated copy whose initial files were never compared with this archive.
             let may_merge =
                 choice.map_or(state_file.earlier_blobs.contains(blob), |choice| choice == SeedChoice::Merge);
             (may_merge && stage == LifecycleStage::Start)
@@ -106,7 +106,8 @@ impl Files {
             }
         }
         self.write_all(writes).await?;
-        // Docker would follow a symlink here to any host path.
+        // Check that each single-file mount is still a regular file, because Docker would follow a symlink to any host
+        // path.
         let mut single_files =
             service.container.project_mounts().filter(|mount| matches!(mount.content, Some(ProjectContent::File(_))));
         if let Some(mount) =

@@ -1,8 +1,7 @@
 //! Manages the staging copy of a volume on the node's disk, from which a backup is read after the services have
 //! resumed.
 //!
-//! A staging copy never counts as data. Its state file marks it as having no content, so nothing lists, mounts or
-//! restores it.
+//! A staging copy is disposable. Its state file marks it as having no content, so nothing lists, mounts or restores it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -158,8 +157,8 @@ impl StagingCopy {
         let name = self.name();
         let usage = self.helper.measure(COPY_MOUNT).await?;
         let mountpoint = files.engine.volume(&name).await?.map(|found| found.mountpoint).unwrap_or_default();
-        // If the results differ, the daemon measures a different disk than the helper, and would not notice this one
-        // filling up.
+        // Cache the copy only if the daemon and the helper see about the same free space. Otherwise the daemon measures
+        // a different disk, and would not notice this one filling up.
         let is_same_disk = free_bytes_at(&mountpoint).abs_diff(usage.free_bytes) < usage.free_bytes / 10;
         let copy = CachedCopy { volume: self.volume.clone(), mountpoint, bytes: usage.used_bytes, cached_at: now };
         if is_same_disk && files.cached_copies.add(name, copy, usage.free_bytes) {
@@ -169,7 +168,8 @@ impl StagingCopy {
     }
 
     pub(crate) async fn discard(self, files: &Files) -> Result<(), UserError> {
-        // A helper notices EOF on its input only after the current sync pass. The kill fails if it has already exited.
+        // Kill the helper, which would notice EOF on its input only after the current sync pass. The kill fails if it
+        // has already exited.
         drop(files.engine.kill(&self.helper.container, "SIGKILL").await);
         files.delete_data(&self.location).await
     }

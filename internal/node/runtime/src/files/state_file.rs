@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Layout, Location};
 use crate::error::FileError;
 
-/// The maximum length of a preserved file's path in an observation, in characters.
+/// The maximum length of a preserved file's path in a replica's status report, in characters.
 const MAX_PATH_CHARS: usize = 200;
 
 /// The number of earlier archives that a state file tracks. A deployment retains fewer revisions than this.
@@ -59,7 +59,7 @@ pub(crate) struct StateFile {
     pub(crate) seeded: Seeded,
     /// For a replica's copy of a file: its [`stamp`] when it was written.
     pub(crate) copy_stamp: Option<[i64; 3]>,
-    /// For a copy that has become data: the name of its record.
+    /// For a copy of a file that a container has modified: the name of its record in the cluster state.
     pub(crate) name: Option<String>,
     /// For an anonymous volume or content saved before a restore: the last measurement. Starting a container
     /// invalidates it.

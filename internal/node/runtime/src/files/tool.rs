@@ -1,5 +1,5 @@
-//! Runs the daemon binary in a helper container with additional mounts, and optionally on the host network
-//! (docs/adr/0029).
+//! Runs a *tool*: the `jacod` binary, such as `jacod restic-helper`, in a helper container with additional mounts, and
+//! optionally on the host network (docs/adr/0029).
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Removes the images that JACO added to Docker and that no retained revision needs.
+//! Removes the images that JACO added to Docker and that no deployment revision in the cluster state (no *retained*
+//! revision) needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use super::NodeImages;
 use super::inventory::{Entries, Entry};
 use crate::engine::{EngineError, Image};
 
-/// How long an unpinned image is kept after its last revision, because only its registry could restore it. A pinned
-/// image is removed immediately, since the image store keeps it for that long.
+/// How long an image without a pinned digest is kept after its last revision is deleted, because only its registry
+/// could restore it. A pinned image is removed immediately, since the image store keeps it for that long.
 const UNPINNED_TTL: Duration = Duration::from_secs(3600);
 /// Like `UNPINNED_TTL`, when disk space is low.
 const UNPINNED_LOW_SPACE_TTL: Duration = Duration::from_secs(600);

@@ -1,4 +1,4 @@
-//! Transfers pinned images between Docker, the image store and registries.
+//! Transfers images that are pinned to a digest between Docker, the cluster's image store and registries.
 
 use std::sync::Arc;
 
@@ -225,7 +225,8 @@ impl NodeImages {
         Ok(image)
     }
 
-    /// Pushes a pinned image that Docker pulled directly to the image store, as a substitute for the pinned digest.
+    /// Pushes a pinned image that Docker pulled directly to the image store, as a substitute for the pinned digest. The
+    /// pushed manifest has the same content, but often a different digest.
     pub(super) async fn store_substitute(
         &self,
         images: &Arc<Images>,

@@ -1,8 +1,9 @@
-//! Confirms with the cluster, immediately before an exclusive container starts, that this node still owns its slot (the
-//! cluster-wide lock on the replica).
+//! Confirms with the cluster, immediately before an exclusive container (one that must never run twice) starts, that
+//! this node still owns its slot (the cluster-wide lock on the replica).
 //!
-//! The local view may be stale, and the slot may already belong to another node. The slot is therefore read with a
-//! linearizable read, and the lease must cover both that read and the start.
+//! This node's copy of the cluster state may be stale, and the slot may already belong to another node. The slot is
+//! therefore read with a linearizable read, and the lease (the leader's time-limited permission to run exclusive
+//! containers) must cover both that read and the start.
 //!
 //! After the read, no other node can acquire the slot until this node's lease and the following stop deadline have
 //! expired, or this node releases the slot. The node never releases a slot while a step for its replica is in progress.
@@ -36,22 +37,22 @@ pub(crate) enum StartDenied {
     #[error("this node's lease is missing or expires too soon to start an exclusive replica")]
     NoLease,
     /// The linearizable read failed.
-    #[error("cannot read the exclusive slot from the cluster")]
+    #[error("cannot ask the cluster which node may run the exclusive replica")]
     ReadFailed(#[source] ProposeError),
     /// The cluster did not respond in time.
-    #[error("reading the exclusive slot from the cluster timed out after {} s", READ_TIMEOUT.as_secs())]
+    #[error("the cluster did not confirm within {} s that this node may run the replica", READ_TIMEOUT.as_secs())]
     TimedOut,
     /// No node owns the slot, and only the leader may assign it.
-    #[error("the exclusive slot is not assigned to any node")]
+    #[error("the leader has not assigned the exclusive replica to any node")]
     Unassigned,
     /// Another node owns the slot.
-    #[error("the exclusive slot is assigned to node {owner}")]
+    #[error("the exclusive replica is assigned to node {owner}")]
     OwnedByOtherNode {
         /// The owning node.
         owner: NodeId,
     },
-    /// The container was created for an earlier epoch of the slot.
-    #[error("the exclusive slot is in epoch {slot_epoch}, but the container was created {}", epoch_text(*container_epoch))]
+    /// The container was created for an earlier epoch (fencing token) of the slot.
+    #[error("the replica is in epoch {slot_epoch}, but the container was created {}", epoch_text(*container_epoch))]
     EpochMismatch {
         /// The slot's epoch.
         slot_epoch: u64,
@@ -59,7 +60,7 @@ pub(crate) enum StartDenied {
         container_epoch: Option<u64>,
     },
     /// The container may take longer to stop than the cluster waits before it reassigns the slot.
-    #[error("the container may take {stop_timeout:?} to stop, but the exclusive slot allows only {allowed:?}")]
+    #[error("the container may take {stop_timeout:?} to stop, but a failover waits only {allowed:?} for it")]
     StopTooSlow {
         /// The container's stop timeout.
         stop_timeout: Duration,

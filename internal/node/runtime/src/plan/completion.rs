@@ -35,7 +35,8 @@ pub enum ExitCause {
     Process,
     /// A shutdown or power failure may have stopped it, so the exit code is meaningless.
     Shutdown,
-    /// A signal from Docker stopped a task. Either a user requested that, or Docker is about to shut down.
+    /// A signal from Docker stopped a task (a job run, or a replica whose completion another service awaits). Either a
+    /// user requested that, or Docker is about to shut down.
     Signal,
 }
 

@@ -19,7 +19,7 @@ pub struct Facts<'a> {
     /// Whether the containers were watched continuously since the last plan. If not, an exited container does not count
     /// as a failure.
     pub was_watched: bool,
-    /// Whether observations are being written, so the committed ones may be about to change.
+    /// Whether replica status reports are being written, so those in the cluster state may be about to change.
     pub is_reporting: bool,
     /// The node's permission to run exclusive replicas.
     pub permits: &'a ExclusivePermits,
@@ -33,14 +33,15 @@ pub struct Facts<'a> {
     pub retiring: &'a BTreeSet<String>,
     /// Volumes that are being copied. No container may run on them.
     pub locked_volumes: &'a BTreeSet<String>,
-    /// Replicas whose volumes a backup has frozen or is about to freeze. Their steps are deferred.
+    /// Replicas whose volumes a backup is copying while their containers are paused, or is about to. Their steps are
+    /// deferred.
     pub frozen: &'a BTreeSet<ReplicaId>,
     /// The wall clock time at which the host booted or Docker came back up. A container that exited earlier may have
     /// been stopped by a shutdown.
     pub engine_since_ms: u64,
     /// The monotonic time at which the host began shutting down. From then on, containers are only stopped.
     pub shutdown_since_ms: Option<u64>,
-    /// The duration of health verification for a service with no health check and no `monitor`.
+    /// The duration of a rollout's health verification for a service with no health check and no `monitor`.
     pub default_monitor: std::time::Duration,
 }
 

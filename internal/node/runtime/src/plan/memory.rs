@@ -1,7 +1,7 @@
 //! Keeps each replica's failures, backoff and pending changes in memory between plans.
 //!
-//! After a daemon restart, this state is initialized from the committed observation, so that no failure is lost or
-//! counted twice.
+//! After a daemon restart, this state is initialized from the committed observation (the replica's last status report
+//! in the cluster state), so that no failure is lost or counted twice.
 
 mod failed_run;
 mod steps;
@@ -100,9 +100,9 @@ impl Problem {
 /// The in-memory state of one replica, kept between plans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicaMemory {
-    /// The replica generation that this state belongs to.
+    /// The replica generation that this state belongs to. It increases whenever the replica needs a new container.
     pub generation: u64,
-    /// The attempt that this state belongs to.
+    /// The deployment attempt that this state belongs to. Each apply and rollback starts a new attempt.
     pub attempt: u64,
     /// The service's restart settings.
     pub policy: RestartPolicy,
@@ -110,7 +110,8 @@ pub struct ReplicaMemory {
     pub final_state: Option<FinalState>,
     /// The number of consecutive failures.
     pub failures: u32,
-    /// The number of restarts in this generation, excluding starts after a volume lock.
+    /// The number of restarts in this generation, excluding starts after a volume lock, which stops the container for a
+    /// volume backup, restore or move.
     pub restart_count: u32,
     /// Whether a volume lock is the only reason that the container was stopped.
     pub(super) is_stopped_for_lock: bool,
@@ -146,14 +147,15 @@ pub struct ReplicaMemory {
     pub(super) closed_port: Option<ClosedPort>,
     /// Containers that were removed from routing before their stop, with the monotonic time of the removal.
     pub withdrawing: BTreeMap<String, u64>,
-    /// Containers that the runtime or the guard is stopping. Their next exit is not a failure.
+    /// Containers that the reconciler or the guard (the watchdog for exclusive containers) is stopping. Their next exit
+    /// is not a failure.
     pub expected_stops: BTreeSet<String>,
     /// Monotonic times of recent failures.
     pub recent_failures: Vec<u64>,
     /// Set after a reboot or a Docker restart, until the container is running again.
     pub(super) interruption: Option<Interruption>,
-    /// The monotonic time at which a signal stopped a task. Its result is deferred until it is clear whether Docker is
-    /// shutting down.
+    /// The monotonic time at which a signal stopped a task, such as a job run. Its result is deferred until it is clear
+    /// whether Docker is shutting down.
     pub(super) signaled_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,

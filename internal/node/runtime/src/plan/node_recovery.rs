@@ -86,7 +86,8 @@ fn is_expected(records: &NodeRecords<'_>, id: &ReplicaId, container: &Container,
     // which must stop when its lease expires.
     let has_data = service.is_stateful() || container.anonymous_data().next().is_some();
     let may_keep_running = !has_data && epoch_of(container).is_none();
-    // Until the next report, requests are routed to the new replica based on the observation from before the outage.
+    // Require the same serving container as in the last report before the outage. Until the next report, requests for
+    // the recreated replica are routed based on that one.
     let is_same_run =
         observed.container_id.as_ref() == Some(&container.id) && observed.started_at_ms == container.started_at_ms;
     let matches_report = is_same_run && is_serving(container, now);

@@ -1,4 +1,4 @@
-//! Derives the observed state that this node reports for a replica. Does no I/O.
+//! Derives the *observation*: the status that this node reports for a replica. Does no I/O.
 //!
 //! The same input produces the same observation, so an idle node has nothing to write.
 
@@ -139,8 +139,8 @@ fn endpoints(wanted: &WantedReplica<'_>, container: &Container) -> Vec<Endpoint>
     wanted.deployment.networks_of(wanted.service).into_iter().filter_map(endpoint).collect()
 }
 
-/// Returns the endpoints that were reported for an outgoing container, if it still has them. The desired spec may list
-/// different networks.
+/// Returns the endpoints that were reported for a container that is being replaced, if it still has them. The desired
+/// spec may list different networks.
 fn reported_endpoints(committed: Option<&ReplicaObserved>, container: &Container) -> Option<Vec<Endpoint>> {
     let observed = committed?;
     let reported = [Some(&observed.endpoints), observed.outgoing.as_ref().map(|outgoing| &outgoing.endpoints)];
@@ -187,7 +187,8 @@ fn status(
         Some(FinalState::Failed) => return permanent_failure_status(memory),
         None => {}
     }
-    // The leader starts the job's next run after this report, so any start in progress must have finished.
+    // Report an ended job run as stopped only once no start is in progress, because the leader then starts the job's
+    // next run.
     let may_run = world.facts.busy.contains(&wanted.desired.id)
         || current.is_some_and(|current| current.is_up() || current.state == ProcessState::Transitioning);
     if wanted.desired.role == ReplicaRole::EndedRun && !may_run {
@@ -243,8 +244,8 @@ fn running_status(
     }
     if current.health == Some(Health::Starting) {
         let mut details = BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]);
-        // The output of a Docker health check may differ each time, and each change would be a write to the cluster
-        // state.
+        // Include only the output of a JACO probe. The output of a Docker health check may differ each time, and each
+        // change would be a write to the cluster state.
         if current.last_health_at_ms.is_none() && !current.health_output.is_empty() {
             details.insert("health_output".to_owned(), current.health_output.clone());
         }
@@ -273,12 +274,13 @@ fn running_status(
     Status::plain(ReplicaState::Running)
 }
 
-/// Returns the status of an exclusive replica on a node that has no guard and therefore never starts it.
+/// Returns the status of an exclusive replica on a node that never starts it, because the guard (the watchdog that
+/// stops exclusive containers) is not running.
 fn guard_unavailable_status(permits: &ExclusivePermits) -> Status {
     let reason = permits.guard_error.as_deref().unwrap_or_default();
     Status::with_message(
         ReplicaState::Pending,
-        format!("the guard for exclusive containers is unavailable on the node: {reason}"),
+        format!("`jacod guard`, the watchdog for exclusive containers, is unavailable on the node: {reason}"),
     )
 }
 

@@ -50,12 +50,12 @@ pub struct NodeRecords<'a> {
     pub node: NodeId,
     /// The replicas that should run on this node.
     pub wanted: BTreeMap<ReplicaId, WantedReplica<'a>>,
-    /// Replicas to leave untouched: those whose spec is missing from the cluster state, one-off containers, and the
-    /// global replicas that a recovering node expects.
+    /// Replicas to leave untouched: those whose spec is missing from the cluster state, `jaco run` containers, and the
+    /// global replicas that will be scheduled here again after an outage.
     pub blocked: BTreeSet<ReplicaId>,
     /// The deployments of the wanted and blocked replicas.
     pub deployments: BTreeSet<DeploymentName>,
-    /// This node's committed observations.
+    /// The replica status reports of this node that are in the cluster state.
     pub committed: BTreeMap<ReplicaId, &'a ReplicaObserved>,
 }
 

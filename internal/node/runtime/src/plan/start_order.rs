@@ -18,7 +18,7 @@ const STALE_REPORTS_MS: u64 = 6_000;
 /// How often a waiting replica checks these timeouts.
 pub(super) const CHECK_INTERVAL_MS: u64 = 500;
 
-/// Returns the dependencies that an interrupted replica is still waiting for.
+/// Returns the dependencies that a replica is still waiting for after a reboot or a Docker restart.
 pub(super) fn unmet_dependencies(
     world: &World<'_>,
     wanted: &WantedReplica<'_>,

@@ -71,8 +71,8 @@ impl<'a> World<'a> {
             memory.policy = RestartPolicy::of(wanted.service);
             memory.sync_generation(wanted.desired);
             if let Some(current) = current {
-                // The guard may have stopped the container before this loop does. An exit without permission to run is
-                // not a failure.
+                // The guard (the watchdog for exclusive containers) may have stopped the container before this loop
+                // does. An exit without permission to run is not a failure.
                 if !permits.may_run(current, now) {
                     memory.expected_stops.insert(current.id.clone());
                 }
@@ -94,8 +94,9 @@ impl<'a> World<'a> {
     }
 }
 
-/// Returns the replica that a container belongs to: the one in its label, or that replica's `.old` record if only that
-/// record is desired on this node.
+/// Returns the replica that a container belongs to, which is normally the one in its label. While a replica moves to
+/// another node, a separate `.old` record keeps its container serving here. If only that record is desired on this
+/// node, the container belongs to it.
 pub fn owner_of(wanted: &BTreeMap<ReplicaId, WantedReplica<'_>>, container: &Container) -> Option<ReplicaId> {
     let id = replica_of(container)?;
     if wanted.contains_key(&id) {
@@ -162,8 +163,8 @@ fn has_outdated_data(world: &World<'_>, container: &Container) -> bool {
     container.anonymous_data().any(|volume| world.records.view.is_superseded(volume, world.records.node))
 }
 
-/// Whether the container was created in the epoch of the slot that this node owns. Without a slot, any epoch is
-/// accepted.
+/// Whether an exclusive container was created in the current epoch (fencing token) of its slot, the cluster-wide lock
+/// on the replica. If this node does not own the slot, any epoch is accepted.
 fn matches_epoch(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Container) -> bool {
     let owned_epoch = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
     owned_epoch.is_none_or(|owned_epoch| epoch_of(container) == Some(owned_epoch.to_string().as_str()))

@@ -50,8 +50,8 @@ pub enum ComposeUse {
     },
 }
 
-/// Whether a path resolves to this directory. This is best effort: the daemon's sandbox hides some symlinks, such as
-/// those in `/home`, and another user's directory may be on a mount that hangs.
+/// Whether a path resolves to this directory. This is best effort: `jacod`'s systemd sandboxing hides some symlinks,
+/// such as those in `/home`, and another user's directory may be on a mount that hangs.
 async fn resolves_to(path: &str, dir: &str) -> bool {
     let real = tokio::time::timeout(Duration::from_millis(500), tokio::fs::canonicalize(path)).await;
     real.is_ok_and(|real| real.is_ok_and(|real| real == Path::new(dir)))

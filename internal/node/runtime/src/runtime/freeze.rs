@@ -1,9 +1,9 @@
-//! Creates staging copies of volumes for backups, and freezes (pauses) their containers while the last changes are
-//! copied, so that the copies are crash-consistent (docs/adr/0028).
+//! Creates staging copies (local copies of volumes that backups read from), and freezes (pauses) their containers while
+//! the last changes are copied, so that the copies are crash-consistent (docs/adr/0028).
 //!
 //! Invariants:
 //! - A frozen container stays in routing, is not probed, and does not count as failed.
-//! - While a [`Settled`] guard exists, no container that mounts its volumes starts or stops.
+//! - While a [`Settled`] value exists, no container that mounts its volumes starts or stops.
 //! - A file lists the containers of a freeze while they may be paused, so that a restarted daemon can unpause them.
 //! - A freeze is valid only if the freezer, the helper container that pauses the others, confirms that it lasted until
 //!   the work was done.
@@ -67,8 +67,8 @@ pub struct StagedVolume {
     _volume: Option<OpenVolume>,
 }
 
-/// A guard that keeps volumes ready for a freeze: no job is running on them, and no container starts or stops on them
-/// until it is dropped.
+/// Keeps volumes quiesced for a freeze: no job is running on them, and no container starts or stops on them until it is
+/// dropped.
 pub struct Settled {
     shared: Arc<Shared>,
     containers: Vec<String>,

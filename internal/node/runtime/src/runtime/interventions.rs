@@ -1,4 +1,5 @@
-//! Lets an operator's command override the reconciler for the duration of the command.
+//! Lets an operator's command override the reconciler for the duration of the command (an *intervention*). It can lock
+//! volumes against writes, or run a one-off container.
 //!
 //! This state is only in memory. If the command or the daemon dies, containers that a lock stopped are restarted, and
 //! one-off containers are removed.
@@ -113,8 +114,8 @@ impl Interventions {
     }
 }
 
-/// Whether the container belongs to a preview that only reads the volumes. A lock does not wait for it, because a
-/// branch's job must not delay a production backup or restore.
+/// Whether the container belongs to a preview (a temporary copy of a deployment) that only reads the volumes. A lock
+/// does not wait for it, because a branch's job must not delay a production backup or restore.
 fn is_read_only_preview(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
     let Ok(deployment) = container.label(label::DEPLOYMENT).parse() else { return false };
     // A job from an earlier revision may still be running.
@@ -135,7 +136,7 @@ fn replicas_on(
     wanted.chain(mounting.filter_map(|container| owner_of(&records.wanted, container))).collect()
 }
 
-/// Returns the next state of a freeze that is not waiting for a task.
+/// Returns the next state of a freeze that is not waiting for a job, migration or `jaco run`.
 fn settle(volumes: &BTreeSet<String>, users: &VolumeUsers<'_>) -> LockState {
     if !replicas_on(volumes, users.records, users.containers).is_disjoint(users.busy) {
         return LockState::Settling;

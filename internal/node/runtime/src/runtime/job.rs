@@ -112,9 +112,10 @@ fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, St
 }
 
 /// Returns the anonymous volumes to keep when the container `removed` is removed: those that have or will have a
-/// record, and those that other containers of the replica mount or track.
+/// record, and those that other containers of the replica mount or list as unmounted.
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
-    // A forced drain reschedules replicas without their data, and guarantees that the data is kept.
+    // Keep all volumes during a forced drain. It reschedules replicas without their data, and guarantees that the data
+    // stays on this node.
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
     let is_forced_drain =
         operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
@@ -129,8 +130,8 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
 }
 
 /// Returns the container of a service on this node whose namespaces or volumes the desired replica shares. It is
-/// running and not outgoing, and belongs to the replica that the scheduler pairs with this one: index `i` is paired
-/// with index `i mod count` of the other service. A global service has only one replica on the node.
+/// running and not being replaced, and belongs to the replica that the scheduler pairs with this one: index `i` is
+/// paired with index `i mod count` of the other service. A global service has only one replica on the node.
 fn peer<'a>(world: &World<'a>, wanted: &WantedReplica<'_>, service: &ServiceName) -> Option<&'a Container> {
     let peer_spec = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
     let index = match wanted.desired.index {
@@ -159,7 +160,8 @@ fn peer<'a>(world: &World<'a>, wanted: &WantedReplica<'_>, service: &ServiceName
 }
 
 /// Whether a single revision matches both the replica and the container. Sharing a container's namespaces or volumes
-/// grants its host access, which in an earlier revision may exceed what the current one allows.
+/// also grants that container's access to the host. In an earlier revision, that access may exceed what the current one
+/// allows.
 fn share_revision(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Container) -> bool {
     let peer = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
     [Some(wanted.deployment), peer.map(|peer| peer.deployment)].into_iter().flatten().any(|revision| {

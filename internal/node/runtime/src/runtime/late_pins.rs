@@ -1,4 +1,5 @@
-//! Pulls a service's image to this node, and pins the digest of an unpinned tag on its first pull.
+//! Pulls a service's image to this node. If the tag could not be resolved to a digest at apply time, the first pull
+//! pins the digest (a *late pin*).
 
 use jaco_state::Transaction;
 use jaco_types::{Actor, DeploymentName, LatePin, ServiceName, ServiceSpec, Stored};
@@ -32,7 +33,7 @@ impl Shared {
             tracing::warn!(image = %service.container.image, %error, "cannot pin the digest of the pulled image");
             return Ok(());
         }
-        // Another node may have pinned a different digest first.
+        // Pull again with the digest that is pinned now, because another node may have pinned a different one first.
         self.pulls.ensure(request(), auth(), on_progress, || ()).await.map(drop)
     }
 }

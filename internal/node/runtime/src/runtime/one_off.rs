@@ -1,4 +1,5 @@
-//! Runs the one-off container of `jaco run` with a service's settings. It has no record, so it receives no traffic.
+//! Runs the one-off container of `jaco run` with a service's settings. It has no replica record in the cluster state,
+//! so it receives no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use crate::error::OneOffError;
 use crate::plan::Step;
 
 impl Runtime {
-    /// Starts the container, which is stopped and removed when the intervention is dropped. `revision` is the one for
-    /// which the operator's permissions were checked.
+    /// Starts the container, which is stopped and removed when the returned `Intervention` is dropped. `revision` is
+    /// the one for which the operator's permissions were checked.
     pub async fn run_one_off(
         &self,
         deployment: &DeploymentName,

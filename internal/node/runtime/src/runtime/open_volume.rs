@@ -122,7 +122,8 @@ impl Runtime {
         let write_lock = files.write_locks.lock(name).await;
         let state_file = self.shared.state_file(&volume.location).await?;
         if !state_file.phase.has_content() {
-            // The restored archive replaces what `--copy-data` or the seed would write to a new volume.
+            // Record the archive from `--copy-data` or the project files as already unpacked, because the restored
+            // content takes its place.
             let copied = key.and_then(|key| spec.volumes.get(key)?.project.as_ref()?.copied_data.as_ref());
             let seed = spec.services.values().find_map(|service| service.container.seeds.get(key?));
             let blob = copied.or(seed).cloned();
@@ -187,7 +188,8 @@ impl OpenVolume {
         };
         self.helper.write(0, operation, archive.chain(stream::once(confirm)).boxed()).await?;
         self.write_state(StateFile { phase: Phase::InUse, restore_pending: false, ..state_file }).await?;
-        // Without a record, the new volume's replicas would not be scheduled on this node.
+        // Report the volume now. Without a record in the cluster state, its replicas would not be scheduled on this
+        // node.
         self.shared.runner.files.report_volume(&self.name).await
     }
 

@@ -84,7 +84,7 @@ pub(super) struct Reconciler {
     /// The active probes, by container ID.
     probes: BTreeMap<String, probes::ActiveProbe>,
     network: Option<NetworkStatus>,
-    /// The number of reconnections when the last full listing began.
+    /// The value of `NetworkStatus::reconnections` when the last full listing began.
     listed_reconnections: u64,
     memory: BTreeMap<ReplicaId, ReplicaMemory>,
     /// The deployments that have replicas on this node.
@@ -243,7 +243,8 @@ impl Reconciler {
             self.shared.runner.logs.follow(stored_logs::logged(&records, &self.containers));
             plan_deadline = self.reconcile(&records, cluster, now);
         } else if self.needs_lease_renewals() {
-            // Docker is unavailable, but its containers may still be running, so the guard needs the renewed lease.
+            // Docker is unavailable, but its containers may still be running, so the guard (the watchdog that stops
+            // exclusive containers when the lease expires) needs the renewed lease.
             self.update_guard(self.guard.orders.containers.clone());
         }
         let listing = self.engine.up().map(|_| &self.listing);
@@ -337,7 +338,7 @@ impl Reconciler {
             if !may_start && fencing::is_exclusive_start(&job) {
                 continue;
             }
-            // The next pass follows immediately, and reports the container as withdrawn.
+            // The next pass follows immediately, and reports the container as removed from routing.
             if matches!(job.step, Step::Withdraw { .. }) {
                 wake_at = Some(now.mono_ms);
             }

@@ -11,7 +11,7 @@ use jaco_types::{
     VolumeCopy,
 };
 
-/// Whether this node's runtime must reconcile again. `deployments` lists those with replicas on this node.
+/// Whether this node must reconcile again. `deployments` lists those with replicas on this node.
 pub(super) fn concerns(event: &Event, node: NodeId, deployments: &BTreeSet<DeploymentName>) -> bool {
     match event {
         Event::Snapshot(_) => true,

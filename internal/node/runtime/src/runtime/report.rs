@@ -1,5 +1,7 @@
 //! Builds the transactions that report this node's replicas and status. Does no I/O.
 //!
+//! A replica's status record is called its *observation*.
+//!
 //! Each transaction contains only the differences from the committed records.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,8 +93,8 @@ fn audit_oom_kills(
             ("node", node),
             ("killed_at", killed_at.to_string()),
         ];
-        // A replica that returns to this node may have OOM kills in memory that are already audited but missing from
-        // its last observation.
+        // Check the audit log for a duplicate. A replica that returns to this node may have OOM kills in memory that
+        // are already audited but missing from its last observation.
         let is_this_kill = |record: &AuditRecord| {
             record.event == "oom_killed" && subject.iter().all(|(key, value)| record.payload.get(*key) == Some(value))
         };
@@ -108,8 +110,8 @@ fn check_observation_unchanged(transaction: &mut Transaction, view: &View, id: &
     transaction.check_unchanged::<ReplicaObserved>(id.as_str(), view.version::<ReplicaObserved>(id.as_str()));
 }
 
-/// Releases this node's exclusive slots whose replicas no longer run here. `is_local` must cover every container on this
-/// node, including those being created.
+/// Releases this node's slots (cluster-wide locks) for the exclusive replicas that no longer run here. `is_local` must
+/// cover every container on this node, including those being created.
 pub(super) fn release_slots(
     transaction: &mut Transaction,
     view: &View,

@@ -1,4 +1,4 @@
-//! Stops all containers before the host shuts down, while DNS, the mesh and routing still work.
+//! Stops all containers before the host shuts down, while DNS, the WireGuard mesh and routing still work.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use crate::plan::NodeRecords;
 /// How long a restore waits for the backup of a large volume. The restore may have other volumes open in the meantime.
 const LOCK_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// A volume or recorded file on this node.
+/// A volume, or a project file that a container has modified, on this node.
 pub struct ListedVolume {
     /// The volume. Only a named volume has labels.
     pub volume: Volume,
@@ -46,8 +46,8 @@ impl Runtime {
             }
         }
         let with_state_file: BTreeSet<String> = files.volumes_with_state_file().collect();
-        // A copy that was moved here has no record of its own until it becomes valid. A removed node's copy may also be
-        // on this host.
+        // Also consider the records of other nodes. A copy that was moved here has no record of its own until it
+        // becomes valid, and a removed node's copy may be on this host.
         let may_be_local = |copy: &&VolumeCopy| {
             copy.node == self.shared.node
                 || copy.is_file()
@@ -62,7 +62,7 @@ impl Runtime {
         }
         for (volume, state_file) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
-            // An empty volume in place of one that had data must be reported as missing.
+            // Omit an empty volume that took the place of one with data, so that it is reported as missing.
             if state_file.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
                 let preserved_files = state_file.kept_paths().take(MAX_LISTED_FILES).collect();
                 let bytes = state_file.look.and_then(|measurement| measurement.bytes);

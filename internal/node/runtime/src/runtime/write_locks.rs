@@ -30,7 +30,8 @@ impl Runtime {
     /// the jobs, migrations and one-off containers on them. `report` receives progress messages.
     pub async fn write_lock(&self, names: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
         let (intervention, _) = self.acquire_write_lock(LockMode::Stop, names, report).await?;
-        // A container may have just modified a file, and a move must know that before it commits.
+        // Record the modified project files now. A container may have just modified one, and a move must know that
+        // before it commits.
         let all_mounts = self.shared.all_mounts.borrow().clone().unwrap_or_default();
         for data_mounts in &all_mounts {
             self.shared.runner.files.report_data_mounts(data_mounts).await?;

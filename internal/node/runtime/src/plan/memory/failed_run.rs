@@ -1,4 +1,4 @@
-//! Records how a failed run ended, in a form that an observation preserves across daemon restarts.
+//! Records how a failed run ended, in a form that the replica's status report preserves across daemon restarts.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub struct FailedRun {
     pub exit_code: Option<i64>,
     /// Whether the container was OOM-killed.
     pub oom_killed: bool,
-    /// Whether a signal stopped a task before it finished.
+    /// Whether a signal stopped a task, such as a job run, before it finished.
     pub was_signaled: bool,
     /// The last log lines.
     pub last_log: String,

@@ -80,8 +80,8 @@ impl Reconciler {
                 if matches!(self.engine, EngineState::Down(_)) {
                     self.engine_since_ms = self.now().wall_ms;
                 }
-                // A start time in the future means that the clock was set back, and would make every later exit look
-                // like a shutdown.
+                // Ignore a Docker start time in the future. It means that the clock was set back, and would make every
+                // later exit look like a shutdown.
                 let started_at_ms = history.started_at_ms.filter(|started| *started <= self.now().wall_ms);
                 self.engine_since_ms = self.engine_since_ms.max(started_at_ms.unwrap_or(0));
                 history.signals.iter().for_each(|event| self.signals.record(event));
@@ -227,8 +227,8 @@ impl Reconciler {
         }
         if let Some(id) = replica_of(&container) {
             self.sync_probe(&view, &mut container, now);
-            // Treat a frozen container as running. Its requests are only delayed briefly, but would fail if it were
-            // removed from routing.
+            // Treat a container that a backup has paused as running. Its requests are only delayed briefly, but would
+            // fail if it were removed from routing.
             if container.state == ProcessState::Paused
                 && self.shared.frozen.was_frozen(&container.id, inspection.sequence)
             {
@@ -251,7 +251,8 @@ impl Reconciler {
         let view = self.shared.store.view();
         let records = NodeRecords::read(&view, self.shared.node);
         let Some(container) = self.containers.get(container) else { return };
-        // Record the OOM kill for both the replica and its `.old` record, because the replica may reuse the container.
+        // Record the OOM kill for both the replica and its `.old` record (which keeps the container serving while the
+        // replica moves), because the replica may reuse the container.
         for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
             self.memory.entry(id).and_modify(|memory| memory.failure_history.record_oom_kill(at_ms));
         }

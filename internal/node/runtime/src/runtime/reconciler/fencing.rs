@@ -1,5 +1,8 @@
 //! Registers this node's exclusive containers with the guard, the watchdog process that stops them when the node's
 //! lease expires, and wakes the reconciler at that expiry.
+//!
+//! The guard's *orders* are the lease and the list of containers. A *slot* is the cluster-wide lock on an exclusive
+//! replica, which must never run twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +76,7 @@ impl GuardState {
                 let since = *self.failing_since.get_or_insert(now.mono_ms);
                 if now.mono_ms.saturating_sub(since) >= GUARD_START_TIMEOUT_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
-                        tracing::error!(%reason, "the guard is unavailable; this node cannot start exclusive replicas");
+                        tracing::error!(%reason, "`jacod guard` is unavailable; cannot start exclusive replicas");
                     }
                     self.error = Some(reason);
                 }
@@ -119,7 +122,7 @@ pub(super) fn lease_expiry(permits: &ExclusivePermits, now: Now) -> Option<u64> 
     permits.lease_until.filter(|until| *until > now.mono_ms && !permits.epochs.is_empty())
 }
 
-/// Whether a job starts an exclusive container.
+/// Whether this step starts an exclusive container.
 pub(super) fn is_exclusive_start(job: &Job) -> bool {
     matches!(job.step, Step::Start { .. }) && job.target.as_ref().is_some_and(|target| target.epoch.is_some())
 }

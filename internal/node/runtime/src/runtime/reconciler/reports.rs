@@ -60,8 +60,8 @@ impl Reconciler {
         up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
     }
 
-    /// Reports the replicas, and releases the slots of exclusive replicas that are gone. `present` lists the replicas
-    /// with a container on this node.
+    /// Reports the replicas, and releases the slots (cluster-wide locks) of exclusive replicas that are gone. `present`
+    /// lists the replicas with a container on this node.
     pub(super) fn report(
         &mut self,
         records: &NodeRecords<'_>,

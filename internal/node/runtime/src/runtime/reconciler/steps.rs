@@ -53,8 +53,8 @@ impl Reconciler {
         }
     }
 
-    /// Resets the backoff when an operator accepts this node's data, because the backoff grew while the replicas were
-    /// waiting.
+    /// Resets the backoff when an operator runs `jaco node accept-data` for this node, because the backoff grew while
+    /// the replicas were waiting.
     pub(super) fn watch_data_acceptance(&mut self, view: &jaco_state::View) {
         let is_awaiting = view.awaits_data_acceptance(self.shared.node);
         if std::mem::replace(&mut self.was_awaiting_acceptance, is_awaiting) && !is_awaiting {
