@@ -32,7 +32,7 @@ impl Actor {
         }
     }
 
-    /// Whether a node is acting on its own, rather than on behalf of a person.
+    /// Whether the actor is a daemon component (`system`, `runtime` or `ingress`), rather than a person.
     pub fn is_node(&self) -> bool {
         match self {
             Actor::System | Actor::Runtime | Actor::Ingress => true,

@@ -3,6 +3,9 @@
 //!
 //! A heartbeat shows only that the daemon is running, so the scheduler, the ingress, DNS and problem detection use
 //! these conditions to determine a node's health.
+//!
+//! A *node status detail* is an entry in [`NodeStatus::details`] that describes one problem. The `…_DETAIL` constants
+//! are the keys of those entries.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +25,16 @@ pub const DISK_PRESSURE_DETAIL: &str = "disk_pressure";
 pub const ENGINE_FIREWALL_DETAIL: &str = "engine_firewall";
 /// Node status detail: IP forwarding is disabled.
 pub const FORWARDING_DETAIL: &str = "ip_forward";
-/// Node status detail: another firewall dropped the most recent container connections. The node keeps its traffic and
-/// its replicas, because the cause may be a single blocked port, and only new traffic can clear this detail.
+/// Node status detail: another firewall dropped the most recent container connections. The node still receives traffic
+/// and keeps its replicas. The cause may be a single blocked port, and only new connections can show that the problem
+/// is gone.
 pub const FORWARD_DROPS_DETAIL: &str = "forward_drops";
-/// Node status detail: the node can reach fewer than half of the other nodes over the mesh.
+/// Node status detail: the node can reach fewer than half of the other nodes over the WireGuard mesh.
 pub const MESH_ISOLATED_DETAIL: &str = "mesh_isolated";
 /// Node status detail: high packet loss to most other nodes.
 pub const PACKET_LOSS_DETAIL: &str = "packet_loss";
-/// Node status detail: the leader is evicting the node's replicas, because the node has been unable to serve for some
-/// time.
+/// Node status detail: the leader is evicting (rescheduling) the node's replicas, because Docker or the node's
+/// container network has been failing for some time. See [`NodeConditions::can_serve`].
 pub const EVICTED_DETAIL: &str = "evicted";
 
 /// A node's conditions, according to its latest report.
@@ -45,7 +49,8 @@ pub struct NodeConditions {
 }
 
 impl NodeConditions {
-    /// Whether the node's existing containers can be expected to serve traffic.
+    /// Whether the node's existing containers can be expected to serve traffic: Docker responds, and other nodes can
+    /// reach them.
     pub fn can_serve(self) -> bool {
         self.can_run && self.is_reachable
     }
@@ -84,13 +89,13 @@ impl NodeStatus {
         self.details.contains_key(EVICTED_DETAIL)
     }
 
-    /// Whether the node is evicted and still cannot serve.
+    /// Whether the node is evicted, and its containers still cannot serve traffic.
     pub fn is_being_evicted(&self) -> bool {
         self.is_evicted() && !self.conditions().can_serve()
     }
 
-    /// Whether the node is suitable for new workloads. An evicted node becomes suitable again once it has been able to
-    /// serve for a while.
+    /// Whether the node is suitable for new workloads. An evicted node becomes suitable again once its containers have
+    /// been able to serve traffic for a while.
     pub fn is_healthy(&self) -> bool {
         let conditions = self.conditions();
         conditions.can_serve() && conditions.can_start && !self.is_evicted()

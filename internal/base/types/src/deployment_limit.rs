@@ -1,4 +1,4 @@
-//! Restricts an identity to a set of deployments, as used by scoped tokens.
+//! Restricts an identity to a set of deployments, as `jaco token issue --deployment` does (a scoped token).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +13,8 @@ use crate::{DeploymentName, ErrorCode, UserError, split_preview_name};
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct DeploymentLimit {
     names: BTreeSet<DeploymentName>,
-    /// The deployments whose previews are accessible. Access to such a deployment itself requires an entry in `names`.
+    /// The deployments whose previews (temporary copies, such as for a pull request) are accessible. Access to such a
+    /// deployment itself requires an entry in `names`.
     originals: BTreeSet<DeploymentName>,
 }
 

@@ -6,6 +6,10 @@
 //! [`AddressBlock`], [`Subnet`]).
 //!
 //! A record's body is stored as JSON. Fields that have their default value are omitted.
+//!
+//! Two terms recur in these records. *Cluster time* is the leader's timestamp on Raft log entries: the latest time that
+//! the clocks of a majority of the voters have reached. A *feature level* is a version of the stored formats: a field
+//! marked "since feature level 7" is written only once every node supports that level.
 
 mod access;
 mod alert;

@@ -55,7 +55,7 @@ codes! {
     ParseFailed = "parse_failed", 3, false;
     /// `services[].name` or `routes[].service` refers to a service that the compose file does not define.
     UnknownService = "unknown_service", 3, false;
-    /// A pinned host is not a node of the cluster.
+    /// A name in a service's `hosts` is not a node of the cluster.
     UnknownHost = "unknown_host", 3, false;
     /// A network is used but not declared.
     UnknownNetwork = "unknown_network", 3, false;
@@ -94,7 +94,7 @@ codes! {
     NodeAlreadyMember = "node_already_member", 7, false;
     /// A leader election is in progress.
     NoLeader = "no_leader", 6, true;
-    /// This partition of the cluster has no quorum.
+    /// The responding node cannot reach a quorum.
     QuorumLost = "quorum_lost", 6, true;
     /// The connection failed, or there was no response.
     Unreachable = "unreachable", 6, true;
@@ -110,7 +110,8 @@ codes! {
     JoinTokenExpired = "join_token_expired", 5, false;
     /// The server's CA or name is not the expected one; no secret was sent.
     CaFingerprintMismatch = "ca_fingerprint_mismatch", 5, false;
-    /// A service needs host access that the caller's permissions or the node do not allow.
+    /// A service has a setting that gives access to its host, such as a bind mount, and the caller's permissions or the
+    /// node do not allow it.
     PrivilegeDenied = "privilege_denied", 5, false;
     /// No deployment of that name.
     DeploymentNotFound = "deployment_not_found", 4, false;
@@ -158,13 +159,13 @@ codes! {
     ContainerExited = "container_exited", 1, true;
     /// Docker did not report the container's state.
     InspectFailed = "inspect_failed", 1, true;
-    /// Three or more consecutive failures; `details.next_attempt` has the time of the next restart.
+    /// The container failed three or more times in a row; `details.next_attempt` has the time of the next restart.
     RestartExhausted = "restart_exhausted", 1, true;
     /// A dependency is not ready yet; `details.waiting_on` names it.
     DependsOnUnmet = "depends_on_unmet", 1, true;
     /// The source of a bind mount does not exist on the node.
     BindSourceMissing = "bind_source_missing", 1, true;
-    /// No free subnet is left in the pool.
+    /// No free subnet is left in `ipam_pool`.
     SubnetPoolExhausted = "subnet_pool_exhausted", 1, true;
     /// The replica's node is down.
     NodeDown = "node_down", 1, true;
@@ -190,7 +191,8 @@ codes! {
     NodeIsCopy = "node_is_copy", 7, false;
     /// The responding node has no record of the calling node, or has a different key for it.
     NodeUnknown = "node_unknown", 5, true;
-    /// The calling node and the responding node belong to different incarnations of the cluster.
+    /// The calling node and the responding node have different incarnation IDs. That ID changes on every cluster
+    /// restore or recovery.
     ClusterIncarnationMismatch = "cluster_incarnation_mismatch", 5, false;
     /// The disk space reserved for the Raft log is used up.
     DiskFull = "disk_full", 6, true;
@@ -202,9 +204,9 @@ codes! {
     VersionIncompatible = "version_incompatible", 7, false;
     /// A project file is missing, or cannot be uploaded to the nodes.
     ProjectFileInvalid = "project_file_invalid", 3, false;
-    /// An apply needs an explicit choice about the data in a project directory.
+    /// `jaco apply` needs a flag, such as `--copy-data`, that says what to do with the data in a project directory.
     DataChoiceNeeded = "data_choice_needed", 3, false;
-    /// A replica is waiting because the valid copy of its volume is missing or inaccessible.
+    /// A replica is waiting because the copy of its volume that has its current data is missing or inaccessible.
     DataMissing = "data_missing", 7, false;
     /// The uploaded files do not match their digest.
     DigestMismatch = "digest_mismatch", 1, true;

@@ -1,7 +1,7 @@
 //! Lists the settings of a deployment that grant host access. Does no I/O.
 //!
-//! The container engine runs as root, so a setting such as a bind mount of `/` gives the manifest's author root on the
-//! node. This module only lists such settings; authorization happens elsewhere.
+//! Docker runs as root, so a setting such as a bind mount of `/` gives the manifest's author root on the node. This
+//! module only lists such settings; authorization happens elsewhere.
 //!
 //! Invariant: every spec struct is destructured without `..`, so a new field does not compile until it is handled here.
 
@@ -99,13 +99,13 @@ impl HostAccess {
             image_source: _,
             depends_on,
             ports,
-            // Affects only ports that the daemon itself has opened.
+            // Harmless: it affects only ports that jacod itself has opened.
             keep_client_address: _,
             hidden_environment: _,
             restarts: _,
             stopped: _,
             sealed_hash: _,
-            // The building node checks the permission for the build's network.
+            // The node that runs the build checks whether the caller may use `build.network`.
             build: _,
             built_from: _,
             // Handled by `container` and `mounts`.
@@ -121,7 +121,7 @@ impl HostAccess {
 
     fn container(&mut self, container: &ContainerSpec) {
         let ContainerSpec {
-            // The process in the container and its own environment.
+            // Harmless: these affect only the process in the container and its own environment.
             image: _,
             digest: _,
             container_name: _,
@@ -160,8 +160,8 @@ impl HostAccess {
             extra_hosts: _,
             // Handled by `mounts`.
             mounts: _,
-            // Mounts of another service in the same deployment, whose own settings are listed too. The runtime never
-            // inherits mounts from a container with an older spec.
+            // Mounts of another service in the same deployment, whose own settings are listed too. jacod never lets a
+            // container inherit mounts from one with an older spec.
             volumes_from,
             cap_drop: _,
             annotations,
@@ -197,7 +197,7 @@ impl HostAccess {
                                  }: &_| ();
         networks.values().for_each(review_attachment);
 
-        // Annotations control the low-level runtime: devices, systemd unit properties, and output files.
+        // Annotations control the OCI runtime: devices, systemd unit properties, and output files.
         self.add_unless("annotations", annotations.keys(), |_| false);
         let tmpfs = tmpfs.iter().filter(|(_, options)| !rules::are_safe_tmpfs_options(options));
         tmpfs.for_each(|(target, options)| self.add("tmpfs", format!("{target}:{options}")));
@@ -218,8 +218,8 @@ impl HostAccess {
         self.add_unless("userns_mode", userns_mode, |_| false);
         self.add_unless("cgroup", cgroup, |mode| mode == "private");
         self.add_unless("cgroup_parent", cgroup_parent, |_| false);
-        // The node's default runtime may be a sandbox, which another runtime would bypass. A manifest that wants the
-        // default does not need to name it.
+        // The node's default OCI runtime may sandbox containers, and another runtime would bypass that. A manifest that
+        // wants the default does not need to name it.
         self.add_unless("runtime", runtime, |_| false);
         self.add_unless("sysctls", sysctls.keys(), rules::is_namespaced_sysctl);
         for (name, Ulimit { soft: _, hard: _ }) in ulimits {
@@ -262,8 +262,8 @@ impl HostAccess {
         for mount in mounts {
             match mount {
                 Mount::Volume { source, target: _, read_only: _, nocopy: _, subpath } => {
-                    // A literal volume name gives no access to another deployment's volume, because the runtime checks
-                    // the volume's owner.
+                    // A literal volume name gives no access to another deployment's volume, because jacod checks the
+                    // volume's owner.
                     let VolumeSpec { literal_name: _, external, labels: _, driver_opts, bound_path, project: _ } =
                         deployment.volumes.get(source).cloned().unwrap_or_default();
                     // A preview can mount only the external volumes that its original deployment shares with it, and
@@ -301,7 +301,7 @@ impl HostAccess {
 }
 
 impl ContainerSpec {
-    /// Whether the container is privileged but lacks the opt-in label that privileged containers require.
+    /// Whether the container is privileged but lacks the required opt-in label, `jaco.io/allow-privileged`.
     pub fn lacks_privileged_label(&self) -> bool {
         let is_privileged =
             self.privileged || self.security_opt.iter().any(|option| !rules::is_no_new_privileges(option));

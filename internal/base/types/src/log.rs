@@ -11,7 +11,7 @@ pub enum LogStream {
     Stderr,
     /// A gap marker that replaces missing lines. Its text gives the reason.
     Lost,
-    /// A request that the ingress responded to with a 5xx status, as a JSON object.
+    /// A request that the ingress (the built-in reverse proxy) responded to with a 5xx status, as a JSON object.
     Ingress,
     /// The output of an image build.
     Build,

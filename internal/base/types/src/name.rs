@@ -118,7 +118,7 @@ impl SandboxId {
 }
 
 name_type!(
-    /// The name of a blob: `<SHA-256>-<bytes>`.
+    /// The name of a blob (a content-addressed file, such as a project archive): `<SHA-256>-<bytes>`.
     BlobId, "blob", "it must consist of a SHA-256 digest in lower-case hex, `-` and a size", |text| {
         let (digest, bytes) = text.split_once('-').unwrap_or_default();
         let parsed = hex::FromHex::from_hex(digest).ok().zip(bytes.parse().ok());
@@ -204,7 +204,8 @@ name_type!(
     is_hostname
 );
 name_type!(
-    /// An additional name or address that clients use to reach a node, besides its hostname and its own addresses.
+    /// An entry of `public_names`: a name or address that clients use to reach a node, besides its hostname and its own
+    /// addresses.
     PublicName,
     "public name",
     "it must be a DNS name or an IP address",
@@ -361,12 +362,12 @@ impl ReplicaId {
     }
 
     /// Returns the ID of the replica's old copy: the record under which it keeps serving on its old node while it is
-    /// rescheduled. The runtime also renames the old container to this ID.
+    /// rescheduled. The node also renames the old container to this ID.
     pub fn old_copy(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}{OLD_COPY_SUFFIX}"))
     }
 
-    /// Returns the ID of the replica's standby.
+    /// Returns the ID of the replica's standby: the extra container that serves traffic while its node is unresponsive.
     pub fn standby(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}.spare"))
     }

@@ -1,13 +1,15 @@
 //! Defines the names of JACO's labels and volumes on a node.
 //!
 //! Users and other tools rely on these names and labels, so they never change.
+//!
+//! The `…_DETAIL` constants are keys in a `details` map: that of a replica, a node status, a problem or an error.
 
 use sha2::{Digest, Sha256};
 
 use crate::name::{DeploymentName, VolumeName};
 use crate::spec::VolumeSpec;
 
-/// The target for spans that are exported as traces. They cost nothing unless an endpoint is configured.
+/// The `tracing` target for spans that are exported as traces. They cost nothing unless a trace endpoint is configured.
 pub const TRACE_TARGET: &str = "jaco_trace";
 
 /// Labels on containers and networks.
@@ -26,8 +28,8 @@ pub mod label {
     pub const RAFT_INDEX: &str = "jaco.raft_index";
     /// Hash of the container's settings.
     pub const SPEC_HASH: &str = "jaco.spec_hash";
-    /// The fencing token (the epoch of the replica's exclusive slot) when the container was created. Set only on
-    /// containers of exclusive replicas.
+    /// The fencing token ([`crate::ExclusiveSlot::epoch`]) when the container was created. Set only for a service with
+    /// `exclusive: true`.
     pub const EPOCH: &str = "jaco.epoch";
     /// On a mount: the volume is anonymous, and was created for an earlier container of the replica.
     pub const ANONYMOUS: &str = "jaco.anonymous";
@@ -66,13 +68,14 @@ pub mod label {
     pub const METRICS_PATH: &str = "jaco.io/metrics-path";
 }
 
-/// The TCP port on a node's mesh address through which other nodes reach its sandboxes.
+/// The TCP port on a node's WireGuard address through which other nodes reach its sandboxes.
 pub const SANDBOX_RELAY_PORT: u16 = 654;
 
 /// Replica detail: the project files that were not updated, because a container modified them.
 pub const KEPT_FILES_DETAIL: &str = "kept_files";
 
-/// Job or migration detail: the run was interrupted by a signal from Docker, so its exit code is meaningless.
+/// Replica detail of a job run or a migration: the run was interrupted by a signal from Docker, so its exit code is
+/// meaningless.
 pub const INTERRUPTED_DETAIL: &str = "cut_off";
 
 /// Replica detail: the container has started but has not passed its health check yet.
@@ -90,19 +93,19 @@ pub const PERMANENT_DETAIL: &str = "permanent";
 /// Problem detail: the problem recurred in several consecutive attempts.
 pub const REPEATED_DETAIL: &str = "repeated";
 
-/// Replica detail: the replica failed and has no attempts left.
+/// Replica detail: the replica failed and has no restart attempts left.
 pub const FINAL_DETAIL: &str = "final";
 /// Error detail: a node is still working on the request.
 pub const PENDING_DETAIL: &str = "is_pending";
 /// Node status detail: the clock skew relative to the leader.
 pub const CLOCK_SKEW_DETAIL: &str = "clock_skew";
-/// Node status detail: why the mesh interface is failing.
+/// Node status detail: why the WireGuard interface is failing.
 pub const MESH_DETAIL: &str = "mesh";
-/// Node status detail: the nodes that do not respond over the mesh.
+/// Node status detail: the nodes that do not respond over the WireGuard mesh.
 pub const MESH_PEERS_DETAIL: &str = "mesh_peers";
-/// Node status detail: the node was restored from a snapshot and has not caught up yet.
+/// Node status detail: the node was restored from a snapshot and has not caught up with the Raft log yet.
 pub const SNAPSHOT_RESTORED_DETAIL: &str = "put_back";
-/// Node status detail: the node was restored from a snapshot, and no operator has accepted its data yet.
+/// Node status detail: the node was restored from a snapshot, and no operator has run `jaco node accept-data` yet.
 pub const DATA_WAITS_DETAIL: &str = "data_waits";
 
 /// Comments on the firewall rules that accept or drop traffic between two containers. `jaco explain connection` prints
@@ -110,7 +113,7 @@ pub const DATA_WAITS_DETAIL: &str = "data_waits";
 pub mod rule {
     /// Accepts traffic within one bridge.
     pub const SAME_NODE: &str = "same network, same node";
-    /// Accepts traffic into the mesh.
+    /// Accepts traffic to another node, through the WireGuard mesh.
     pub const OTHER_NODE: &str = "same network, other node";
     /// Drops traffic between different networks.
     pub const OTHER_NETWORK: &str = "no common network";

@@ -1,11 +1,11 @@
-//! Calculates how much of the address pool is in use.
+//! Calculates how much of the container address pool (`ipam_pool`) is in use.
 
 use ipnet::Ipv4Net;
 
 use crate::ranges::is_strict_subnet;
 use crate::{AddressBlock, MeshPeer};
 
-/// How much of the pool is in use, in blocks.
+/// How much of the pool is in use, in blocks: the /24 ranges that are assigned to nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolUsage {
     /// The pool.

@@ -66,7 +66,7 @@ impl Permissions {
     /// All permissions. Every caller on the control socket has these.
     pub const ALL: Permissions = Permissions { role: Role::Admin, allows_privileged: true };
 
-    /// Whether the identity's manifests may use settings that grant host access.
+    /// Whether the identity's manifests may use settings that give access to the host, such as bind mounts.
     pub fn has_host_access(self) -> bool {
         self.allows_privileged || self.role.allows(Role::Admin)
     }

@@ -1,4 +1,5 @@
-//! Formats and parses the `ports` node status detail, which lists the published ports that a node cannot open.
+//! Formats and parses the `ports` entry of [`crate::NodeStatus::details`], which lists the published ports that a node
+//! cannot open.
 //!
 //! The format is `tcp/8080: reason; udp/53: reason`.
 
@@ -6,13 +7,13 @@ use std::collections::BTreeMap;
 
 use crate::spec::Protocol;
 
-/// The key of the detail.
+/// The key of the entry.
 pub const PORTS_DETAIL: &str = "ports";
 
 /// Published ports that a node cannot open, with the reasons.
 pub type UnavailablePorts = BTreeMap<(Protocol, u16), String>;
 
-/// Formats the detail. Returns `None` if there are no such ports.
+/// Formats the entry's value. Returns `None` if there are no such ports.
 pub fn format_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
     let format_entry = |((protocol, port), reason): (&(Protocol, u16), &String)| {
         // `; ` separates two ports, so a reason must not contain it.
@@ -21,7 +22,7 @@ pub fn format_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
     (!ports.is_empty()).then(|| ports.iter().map(format_entry).collect::<Vec<_>>().join("; "))
 }
 
-/// Parses the detail, skipping invalid entries.
+/// Parses the entry's value, skipping invalid ports.
 pub fn parse_unavailable_ports(text: &str) -> UnavailablePorts {
     text.split("; ").filter_map(parse_entry).collect()
 }

@@ -25,9 +25,9 @@ pub struct Token {
     pub hash: String,
     /// Role of the identity.
     pub role: Role,
-    /// Whether the identity may apply privileged services.
+    /// Whether the identity may apply privileged services (`jaco token issue --allow-privileged`).
     pub allows_privileged: bool,
-    /// The deployments that the identity is scoped to. Since feature level 7.
+    /// The deployments that the identity is restricted to (`jaco token issue --deployment`). Since feature level 7.
     pub deployments: DeploymentLimit,
     /// Cluster time, milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
@@ -59,7 +59,7 @@ impl Token {
 pub struct EncryptedValue {
     /// The epoch (sequence number) of the data key that encrypted the value.
     pub epoch: u64,
-    /// The format, nonce and ciphertext as written by the identity crate, base64-encoded.
+    /// The format, nonce and ciphertext as written by `jaco_identity`, base64-encoded.
     pub bytes: String,
 }
 
@@ -132,8 +132,8 @@ impl DataKey {
     }
 }
 
-/// The public half of the recovery key. It lets the cluster encrypt a recovery copy of each new data key without the
-/// private half.
+/// The public half of the recovery key, which `jaco cluster init` prints and a restore requires. It lets the cluster
+/// encrypt a recovery copy of each new data key without the private half.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecipient {
     /// X25519 public key, lower-case hex.

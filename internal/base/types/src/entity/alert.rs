@@ -1,6 +1,7 @@
 //! Defines the alert records: targets, silences, and the notification state of each target. All require feature level 7.
 //!
-//! Times are milliseconds since the Unix epoch.
+//! An alert fires for a problem that `jaco status` lists, if it persists. A *problem key* identifies that problem, as
+//! `<kind>:<subject>`. Times are milliseconds since the Unix epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +49,8 @@ impl AlertTarget {
 /// Temporarily suppresses alert notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertSilence {
-    /// A subject, a deployment, a problem kind, or [`AlertSilence::ALL`].
+    /// What to silence: an affected object (see [`Alert::subject`]), a deployment, a problem kind, or
+    /// [`AlertSilence::ALL`].
     pub subject: String,
     /// When the silence expires.
     pub until_ms: u64,
@@ -57,7 +59,7 @@ pub struct AlertSilence {
 }
 
 impl AlertSilence {
-    /// The subject that silences all alerts.
+    /// The value of `subject` that silences all alerts.
     pub const ALL: &str = "*";
 }
 
@@ -69,17 +71,17 @@ pub struct AlertState {
     pub alerts: BTreeMap<String, Alert>,
     /// The targets whose last delivery failed, by [`AlertTarget::id`].
     pub failures: BTreeMap<String, DeliveryFailure>,
-    /// For each target, the number of the last test that `failures` reflects.
+    /// For each target, the sequence number of the last `jaco alert test` whose result has been applied to `failures`.
     pub tests: BTreeMap<String, u64>,
 }
 
-/// A persistent problem, together with its symptoms.
+/// An alert for a root cause, grouped with the problems that it caused (its symptoms).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alert {
     /// The problem's kind.
     pub kind: String,
-    /// The problem's subject.
+    /// The affected object, such as a node, service or job.
     pub subject: String,
     /// The affected deployment.
     #[serde(skip_serializing_if = "is_default")]
@@ -98,7 +100,7 @@ pub struct Alert {
     /// The descriptions of the first few symptoms, by problem key.
     #[serde(skip_serializing_if = "is_default")]
     pub effects: BTreeMap<String, String>,
-    /// The number of additional symptoms.
+    /// The number of symptoms that `effects` omits.
     #[serde(skip_serializing_if = "is_default")]
     pub more_effects: usize,
     /// When each target was last notified that the alert is firing, by [`AlertTarget::id`].
@@ -119,7 +121,7 @@ pub struct DeliveryFailure {
     pub reason: String,
     /// When the first of the consecutive failures occurred.
     pub since_ms: u64,
-    /// Whether the target's service forbids retries.
+    /// Whether the target's service forbids retries, as Discord does for a deleted webhook.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_final: bool,
 }

@@ -25,8 +25,8 @@ pub struct BackupSettings {
     /// still be running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
-    /// Whether the cluster was restored from a backup, and backups have not been resumed since. The cluster may exist
-    /// only to test a restore. Since feature level 8.
+    /// Whether the cluster was restored from a backup, and backups have not been resumed since. Such a cluster might be
+    /// just a test of the restore procedure. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restored: bool,
     /// The policy overrides for the cluster state, and for each deployment that has none of its own.
@@ -87,11 +87,12 @@ pub struct BackupPolicy {
     pub schedule: Option<Schedule>,
     /// The retention policy.
     pub keep: Retention,
-    /// The maximum time that the deployment's containers may be frozen.
+    /// The maximum time that a backup may freeze (pause) the deployment's containers.
     pub freeze_limit: Duration,
 }
 
-/// Which backups to retain. Days, weeks and months are in UTC, and count only if they have a backup.
+/// Which backups to retain. Days, weeks and months are in UTC. One without a backup does not count toward these
+/// numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
     /// Keeps all backups that are at most this much older than the newest one.
@@ -131,7 +132,7 @@ impl BackupSettings {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupSubject {
-    /// Backs up the cluster state, with project files and images. Part of every backup.
+    /// Backs up the cluster state, with the uploaded project files and the images. Part of every backup.
     Store,
     /// Backs up the volumes of a deployment.
     Volumes(DeploymentName),
@@ -191,7 +192,7 @@ pub struct BackupResult {
     /// The duration of the run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub took_ms: u64,
-    /// The duration of the run's longest freeze.
+    /// The longest time for which the run froze (paused) containers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub frozen_ms: u64,
     /// The number of bytes added to the repository.
@@ -230,7 +231,7 @@ pub struct BackupFailure {
     pub message: String,
 }
 
-/// One copy of a volume in a backup.
+/// One node's copy of a volume, as saved in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedVolume {
     /// Same as [`crate::VolumeCopy::volume`].
@@ -244,6 +245,6 @@ pub struct SavedVolume {
     pub writers: BTreeSet<(ServiceName, u32)>,
     /// The disk space that the copy used.
     pub bytes: u64,
-    /// When the copy was taken, in milliseconds since the Unix epoch.
+    /// When the copy was backed up, in milliseconds since the Unix epoch.
     pub saved_at_ms: u64,
 }

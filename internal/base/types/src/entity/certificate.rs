@@ -49,7 +49,7 @@ pub struct ManagedCertificate {
     /// The renewal time that the CA suggested (ARI).
     #[serde(default, skip_serializing_if = "is_default")]
     pub suggested_renewal_ms: Option<u64>,
-    /// Whether the dry run against the staging directory has finished.
+    /// Whether the test order at the CA's staging directory has finished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub staging_done: bool,
     /// The order in progress.
@@ -84,7 +84,7 @@ pub enum CertificateSource {
         /// The ACME directory URL.
         directory: String,
     },
-    /// The internal CA.
+    /// The CA for `tls: internal`: see [`InternalAuthority`].
     Internal {
         /// The serial number of the root certificate.
         root: String,
@@ -138,7 +138,7 @@ pub enum FailureClass {
     Caa,
     /// One of the CA's rate limits was reached.
     RateLimited,
-    /// The DNS record for a wildcard domain is missing, or the hook failed.
+    /// The DNS record for a wildcard domain is missing, or `acme_dns_hook` failed.
     DnsSetup,
     /// The CA did not respond.
     CaUnreachable,
@@ -175,7 +175,7 @@ pub struct CustomCertificate {
 /// An ACME account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcmeAccount {
-    /// The directory, the contact and the external account ID, separated by spaces.
+    /// The ACME directory URL, the contact address and the external account ID, separated by spaces.
     pub name: String,
     /// The account URL.
     pub url: String,

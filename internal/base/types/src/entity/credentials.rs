@@ -78,7 +78,8 @@ impl RegistryCredential {
     pub fn repository_of(image: &str) -> Option<String> {
         let name = image.split('@').next()?;
         let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
-        // This must match Docker's own rule. Otherwise a password could be sent to another host.
+        // The test for whether the first component is a registry host must match Docker's own rule. Otherwise a
+        // password could be sent to another host.
         let is_host =
             |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
         Self::key_of(&match name.split_once('/') {

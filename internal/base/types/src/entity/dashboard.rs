@@ -11,7 +11,7 @@ use crate::spec::RouteTls;
 pub struct DashboardSite {
     /// The dashboard's domain, which no route may use. `None` if the ingress does not serve the dashboard.
     pub domain: Option<Domain>,
-    /// The certificate source; `off` behind a proxy that terminates TLS. Never `passthrough`.
+    /// The TLS mode; `off` behind a proxy that terminates TLS. Never `passthrough`.
     pub tls: RouteTls,
     /// Whether the HTTP API is also served on this domain.
     pub serves_api: bool,

@@ -28,7 +28,7 @@ pub struct Deployment {
     /// Why the deployment is pending: `reason`, and further details.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status_details: BTreeMap<String, String>,
-    /// The outcomes of the deployment's revisions.
+    /// Which of the deployment's revisions worked, and which were aborted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outcomes: RevisionOutcomes,
     /// The replica counts that the autoscaler chose.
@@ -101,13 +101,13 @@ pub struct DeploymentRevision {
     pub applied_at_ms: u64,
     /// The command that last activated the revision.
     pub kind: RevisionKind,
-    /// Whether the activating identity may bind-mount only the host paths that a node allows for all deployments. If
-    /// so, each node checks its own allowlist before it creates a container.
+    /// Whether the identity that activated the revision may bind-mount only the host paths in a node's `allowed_binds`.
+    /// If so, each node checks its own `allowed_binds` before it creates a container.
     #[serde(default, skip_serializing_if = "is_default")]
     pub limited_binds: bool,
-    /// Both manifests and the settings that may contain secrets (see [`super::RevisionTexts`]), encrypted with the
-    /// cluster's data key. If present, the fields above omit them. `None` in revisions from before feature level 2,
-    /// until the leader encrypts them.
+    /// Both manifests (`jaco.yaml` and the compose file) and the settings that may contain secrets (see
+    /// [`super::RevisionTexts`]), encrypted with the cluster's data key. If present, the fields above omit them. `None`
+    /// in revisions from before feature level 2, until the leader encrypts them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sealed: Option<EncryptedValue>,
 }

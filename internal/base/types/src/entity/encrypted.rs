@@ -168,8 +168,8 @@ impl fmt::Debug for RevisionTexts {
 }
 
 impl DeploymentRevision {
-    /// Removes and returns the values to encrypt. Each service keeps its spec hash, so that its containers still count
-    /// as up to date.
+    /// Removes and returns the values to encrypt. Each service stores its original spec hash in `sealed_hash`, so that
+    /// its containers still count as up to date.
     pub fn take_texts(&mut self) -> RevisionTexts {
         let mut services = BTreeMap::new();
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {

@@ -76,7 +76,7 @@ impl PushedImage {
         Requester { identity: self.identity.clone(), permissions, deployments: self.deployments.clone() }
     }
 
-    /// Whether an identity with this limit may see and remove the image.
+    /// Whether an identity that is restricted to these deployments may see and remove the image.
     pub fn is_within(&self, limit: &DeploymentLimit) -> bool {
         limit.includes(&self.deployments)
     }

@@ -25,8 +25,8 @@ impl SequenceNumber {
     }
 }
 
-/// A node's latest sequence number, and flags that record the effects of a snapshot restore. The node writes this
-/// record.
+/// A node's latest sequence number, and flags for the problems that restoring a disk snapshot has caused. The node
+/// writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMark {
     /// The node.
@@ -37,12 +37,12 @@ pub struct NodeMark {
     /// machine cannot overwrite this field as a side effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub address: String,
-    /// Whether the node was restored from a snapshot while it held data. Its stateful replicas wait until an operator
-    /// accepts that data.
+    /// Whether the node was restored from a snapshot while it stored application data. Its stateful replicas do not
+    /// start until an operator runs `jaco node accept-data`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data_waits: bool,
-    /// Whether the node applied changes that the cluster's only voter has since lost. The node can never replicate from
-    /// that voter again.
+    /// Whether the node applied Raft log entries that the cluster's only voter has since lost, because that voter was
+    /// restored from a snapshot. The node can never replicate from that voter again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ahead: bool,
 }
@@ -61,7 +61,8 @@ impl NodeMark {
         )
     }
 
-    /// Returns the message that explains why a node that is ahead of the only voter is excluded, and how to resolve it.
+    /// Returns the message that explains why a node with [`Self::is_ahead`] is excluded from the cluster, and how to
+    /// resolve it.
     pub fn excluded_message(hostname: &str) -> String {
         format!(
             "{hostname} has cluster state changes that were lost when the only voting node was restored from a \

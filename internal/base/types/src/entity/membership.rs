@@ -59,9 +59,9 @@ pub struct Tombstone {
 pub struct NodeOperation {
     /// The node.
     pub node: NodeId,
-    /// Whether the node is drained or removed.
+    /// Whether the operation drains the node or removes it.
     pub kind: NodeOperationKind,
-    /// Whether to also reschedule stateful replicas, and not wait for a dead node.
+    /// `--force`: whether to also reschedule stateful replicas, and not wait for a dead node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
     /// The identity that requested it.
@@ -95,16 +95,17 @@ pub struct MigratedReplica {
 }
 
 impl ExclusiveSlot {
-    /// The owner after a restore or recovery: an unknown node from an earlier incarnation of the cluster. That node may
-    /// run the replica indefinitely, so the slot is released only when an operator confirms that the old nodes are off
-    /// (`--old-nodes-are-off`).
+    /// The `owner` of a slot after `jaco restore` or `jaco cluster recover`. It stands for an unknown node of the old
+    /// cluster. That node may run the replica indefinitely, so the slot is released only when an operator confirms that
+    /// the old nodes are off (`--old-nodes-are-off`).
     pub const OLD_INCARNATION: NodeId = NodeId(0);
 
     /// The stop grace period of a container that sets none: Docker's default.
     const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
     /// Returns the fencing timeout for an exclusive container with this stop grace period: how soon the container must
-    /// be gone after its node's lease expires. The cluster-wide limit applies instead if it is shorter.
+    /// be gone after its node's lease expires. The lease is the time-limited permission, which the leader renews, to
+    /// run exclusive replicas. The cluster-wide fencing timeout applies instead if it is shorter.
     ///
     /// The result is rounded up to whole seconds, because Docker counts in seconds, and is at least one second, because
     /// a kill also takes time.
@@ -136,9 +137,9 @@ impl NodeOperationKind {
 
 /// A lock that records which node may run an exclusive replica.
 ///
-/// Another node may take over the slot once the owner confirms that the container is gone, or once the owner's fencing
-/// timeout has passed, by which time its guard has stopped the container. The slot of a deleted replica is also kept
-/// until one of these conditions is met.
+/// Another node may take over the slot in two cases. Either the owner confirms that the container is gone, or the
+/// owner's [fencing timeout](Self::time_to_stop) has passed. By then, the owner's guard (a watchdog process) has
+/// stopped the container. The slot of a deleted replica is also kept until one of these conditions is met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExclusiveSlot {
     /// The replica.
@@ -149,7 +150,7 @@ pub struct ExclusiveSlot {
     /// variable.
     pub epoch: u64,
     /// The longest [`ExclusiveSlot::time_to_stop`] of the containers that the owner may run. `None` if unknown, in
-    /// which case the cluster-wide limit applies.
+    /// which case the cluster-wide fencing timeout applies.
     #[serde(default, skip_serializing_if = "is_default", with = "nanos")]
     pub stop_within: Option<Duration>,
     /// Whether the owner has reported that it no longer runs any container of the replica.

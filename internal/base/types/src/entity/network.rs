@@ -1,4 +1,4 @@
-//! Defines the network records: mesh peers, address blocks, subnets and external networks.
+//! Defines the network records: WireGuard mesh peers, address blocks, subnets and external networks.
 
 use std::net::Ipv4Addr;
 
@@ -32,8 +32,8 @@ impl MeshPeer {
     pub const MAX_HOST_ROUTES: usize = 256;
 }
 
-/// A part of the address pool that belongs to one node. The range is the record key, and all blocks have the same size,
-/// so blocks never overlap.
+/// A part of the address pool (`ipam_pool`) that belongs to one node. The range is the record key, and all blocks have
+/// the same size, so blocks never overlap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressBlock {
     /// Range.
@@ -75,7 +75,7 @@ impl Subnet {
     /// Prefix length of a subnet from the pool. A subnet holds up to 61 containers.
     pub const PREFIX: u8 = 26;
 
-    /// Creates the subnet for a regular network.
+    /// Creates the subnet for a network that is not internal and has no static gateway.
     pub fn new(scope: NetworkScope, node: NodeId, cidr: Ipv4Net) -> Self {
         Subnet { scope, node, cidr, fixed_gateway: None, internal: false }
     }

@@ -15,7 +15,7 @@ pub struct Preview {
     /// The deployment that the preview is a copy of.
     pub original: DeploymentName,
     /// The preview's index among the previews of the original deployment, below [`Preview::SLOTS`]. The transaction
-    /// that creates a preview checks all slots, so that concurrent applies cannot exceed the preview limit.
+    /// that creates a preview checks all slots, so that concurrent `jaco apply` calls cannot exceed the preview limit.
     pub slot: u32,
     /// The expiry, in cluster time.
     pub expires_at_ms: u64,

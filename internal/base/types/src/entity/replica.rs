@@ -61,7 +61,8 @@ pub enum ReplicaRole {
     Current,
     /// The container that keeps serving on the old node until the replica runs on its new node. It is never recreated.
     OldCopy,
-    /// A standby replica: an extra container that serves while the replica's node is unresponsive.
+    /// A standby replica: an extra container that serves traffic while the replica's node is unresponsive. Names and
+    /// audit events call it a spare.
     Spare,
     /// A job run.
     Run,
@@ -95,7 +96,8 @@ pub struct ReplicaDesired {
     /// Increases when the replica needs a new container, because its spec or node changed. Each observation refers to a
     /// generation.
     pub generation: u64,
-    /// The deployment's attempt that this record belongs to. A new attempt resets the failure counters.
+    /// The [`crate::Deployment::attempt`] that this record belongs to. Each apply or rollback starts a new attempt,
+    /// which resets the failure counters.
     pub attempt: u64,
     /// Order in which the old container stops and the new one starts.
     pub order: ReplaceOrder,
@@ -103,11 +105,11 @@ pub struct ReplicaDesired {
     /// it has already started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting_on: Vec<ServiceName>,
-    /// The health verification. Present during a rollout, and for a job run.
+    /// The check that the new container must pass. Present during a rollout, and for a job run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<HealthVerification>,
-    /// The revision of the container that serves until this generation takes over. That container may listen on
-    /// different ports.
+    /// The revision of the old container, which serves traffic until this generation's container takes over. That
+    /// container may listen on different ports.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outgoing_revision: Option<u64>,
 }
@@ -137,8 +139,9 @@ impl Serialize for ReplicaDesired {
 }
 
 impl<'de> Deserialize<'de> for ReplicaDesired {
-    /// Older versions write no role, and identify an old copy only by its ID suffix. Global replicas are never
-    /// rescheduled, but their hostname may have the same suffix.
+    /// Older versions write no role, and identify an old copy only by its ID suffix. A global replica's ID may end in
+    /// the same suffix, because it ends in a hostname. It is never an old copy, since global replicas are not
+    /// rescheduled.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut record = ReplicaDesired::deserialize(deserializer)?;
         if matches!(record.index, ReplicaIndex::Index(_)) && record.id.as_str().ends_with(OLD_COPY_SUFFIX) {
@@ -258,11 +261,11 @@ pub struct ReplicaObserved {
     /// The container that is being replaced, while it still serves.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outgoing: Option<OutgoingContainer>,
-    /// The state of the health verification; `None` if it has passed or there is none.
+    /// The state of the [`HealthVerification`]; `None` if it has passed or there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<VerificationState>,
-    /// The container's addresses while it is up but not serving yet. Peer replicas may need to find each other to
-    /// become healthy.
+    /// The container's addresses while it is running but does not receive traffic yet. Peer replicas may need to find
+    /// each other to become healthy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub starting_endpoints: Vec<Endpoint>,
     /// The container's start time according to Docker, in milliseconds since the Unix epoch.
@@ -271,11 +274,11 @@ pub struct ReplicaObserved {
     /// The number of restarts in the current generation.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart_count: u32,
-    /// The number of consecutive failures without 10 seconds of `running` in between.
+    /// The number of consecutive failures. Running for 10 seconds resets it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failures: u32,
     /// Whether the container has anonymous volumes, from the manifest or the image, or has modified its copy of a
-    /// project file. That data is lost when the replica leaves the node.
+    /// project file (a bind mount with a relative path). That data is lost when the replica leaves the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_anonymous_volumes: bool,
     /// The last failure and the last ten OOM kills.

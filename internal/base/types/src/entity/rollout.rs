@@ -35,7 +35,8 @@ pub struct Rollout {
     pub worked_before: bool,
     /// When the rollout started, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,
-    /// When the last batch finished. Set during `delay`, and while the routes' error rates are monitored.
+    /// When the last batch finished. Set during the `delay` between batches, and while the routes' error rates are
+    /// monitored.
     #[serde(default, skip_serializing_if = "is_default")]
     pub batch_ended_at_ms: Option<u64>,
     /// The route whose error rate has increased since the rollout started. Since feature level 7.
@@ -51,7 +52,7 @@ pub struct Rollout {
 pub struct ErrorRateIncrease {
     /// Domain and path.
     pub route: String,
-    /// The deployment attempt during which the increase was detected.
+    /// The [`crate::Deployment::attempt`] during which the increase was detected.
     pub attempt: u64,
     /// The rate in the minutes before that attempt.
     pub before_permille: u32,
@@ -112,8 +113,8 @@ pub struct RevisionOutcomes {
     /// The last stable revision: all its rollouts completed, and at least one replica worked. An abort rolls back to
     /// it.
     ///
-    /// This revision need not be in `ran`. If every replica had to run, one broken service would make an abort undo
-    /// earlier updates of the other services.
+    /// This revision need not be in `ran`. If a revision were stable only once every replica ran, one broken service
+    /// would make an abort undo earlier updates of the other services.
     pub baseline: Option<u64>,
     /// The revisions in which every replica ran, most recent last. `jaco rollback` chooses among them.
     pub ran: Vec<u64>,
@@ -132,18 +133,18 @@ pub struct RevisionOutcomes {
     /// active. Since feature level 7.
     #[serde(skip_serializing_if = "is_default")]
     pub completed: BTreeMap<u64, BTreeSet<ServiceName>>,
-    /// The one-shot services that a rollback skipped, with their hashes. Each counts as completed until its hash
-    /// changes or it is stopped. Since feature level 7.
+    /// The one-shot services that a rollback did not run again, with their spec hashes. Each counts as completed until
+    /// its hash changes or it is stopped. Since feature level 7.
     #[serde(skip_serializing_if = "is_default")]
     pub skipped: BTreeMap<ServiceName, SpecHash>,
 }
 
-/// The health verification of a replica's new container. The node evaluates it. In a start-first update, the node keeps
-/// the old container until the verification passes.
+/// The check that a replica's new container must pass to count as working. The replica's node evaluates it. In a
+/// start-first update, the node keeps the old container until the verification passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HealthVerification {
-    /// How long the container must serve. If unset, a passing health check is enough; without a health check, the
-    /// node's `default_monitor` applies.
+    /// `monitor` from `update_config` or `rollback_config`: how long the container must run without failing. If unset,
+    /// a passing health check is enough; without a health check, the node's `default_monitor` applies.
     #[serde(default, skip_serializing_if = "is_default", with = "nanos")]
     pub monitor: Option<Duration>,
 }
@@ -152,7 +153,7 @@ pub struct HealthVerification {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerificationState {
-    /// The container is starting, or has not served long enough.
+    /// The container is starting, or has not run for `monitor` yet.
     Open,
     /// The container cannot be created, has exited, or did not become healthy in time. The node keeps retrying.
     Failed,

@@ -3,21 +3,21 @@
 use super::{Entity, Kind};
 use crate::{DeploymentName, NodeId, Role};
 
-/// A daemon component that is woken by record changes. The node runtime is not listed, because it watches only changes
-/// to its own replicas.
+/// A daemon component that is woken by record changes. The component that runs a node's containers is not listed,
+/// because it watches only changes to that node's replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Component {
     /// The leader's control loop that places replicas.
     Scheduler,
     /// The leader's control loops for Raft membership, drains and removals.
     Membership,
-    /// Each node's routing table.
+    /// Each node's ingress (reverse proxy) routing table.
     Ingress,
-    /// Each node's firewall, mesh, DNS and bridges.
+    /// Each node's firewall, WireGuard mesh, DNS and bridges.
     Discovery,
     /// The permission checks for callers with open streams.
     Access,
-    /// Each node's own certificate.
+    /// Each node's renewal of its own certificate.
     Certificate,
     /// The leader's control loop that rotates the data key.
     Rotation,
@@ -29,7 +29,7 @@ pub enum Component {
     Upgrade,
     /// Each node's control loop that ends previews and deletes their data.
     Previews,
-    /// Each node's control loop that manages its sandboxes and their pools.
+    /// Each node's control loop that manages its sandboxes and their prestarted containers.
     Sandboxes,
 }
 

@@ -19,10 +19,10 @@ pub struct Sandbox {
     pub template: ServiceName,
     /// The revision whose settings the sandbox uses.
     pub revision: u64,
-    /// An identity, or a name that a deployer supplied.
+    /// The sandbox's owner: an operator identity, or a name that a caller with the deployer role supplied.
     pub owner: String,
-    /// The sandbox's slot among the owner's sandboxes of this template. It is part of the key, so concurrent requests
-    /// cannot exceed the limit.
+    /// The sandbox's index among the owner's sandboxes of this template. It is part of the record key, so concurrent
+    /// requests cannot exceed `max_per_owner`.
     pub slot: u32,
     /// The identity that created the sandbox. The sandbox is terminated when that identity is revoked.
     pub creator: String,

@@ -1,9 +1,11 @@
-//! Defines the record for one copy of a volume: a named volume, an anonymous volume, a project file that a container
-//! has modified, or a host path.
+//! Defines the record for a *copy*: the data of one volume on one node.
 //!
-//! These records enforce one invariant: **a container starts only on a valid copy.** If that copy is missing, the
-//! replica waits and reports the recovery options. It starts on an empty volume only if an operator explicitly chooses
-//! that.
+//! The volume may be a named volume, an anonymous volume, a host path, or a project file (a bind mount with a relative
+//! path) that a container has modified.
+//!
+//! These records enforce one invariant: **a container starts only on a valid copy**, which is one that no other copy
+//! has superseded. If that copy is missing, the replica waits and reports the recovery options. It starts on an empty
+//! volume only if an operator explicitly chooses that.
 
 mod owner;
 mod stored;
@@ -20,13 +22,15 @@ use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, Serv
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "stored::StoredCopy", into = "stored::StoredCopy")]
 pub struct VolumeCopy {
-    /// The Docker volume name. A file gets a random name in the same format as an anonymous volume.
+    /// The Docker volume name. A project file gets a random name in the same format as an anonymous volume.
     pub volume: String,
     /// The node.
     pub node: NodeId,
-    /// The deployment that created the copy. A backup corrects this from the volume's label.
+    /// The deployment that created the copy. If this disagrees with the Docker volume's label, the next backup corrects
+    /// it.
     pub deployment: DeploymentName,
-    /// The key in the compose file, the project directory, the host path, or the [`DataOwner`].
+    /// What the copy stores, depending on its kind: the volume's key in the compose file, the project directory, the
+    /// host path, or the [`DataOwner`].
     pub source: String,
     /// The kind of data.
     pub kind: CopyKind,
@@ -37,10 +41,10 @@ pub struct VolumeCopy {
     pub generation: u64,
     /// Whether a container or a restore has had write access, so that an empty volume is not a valid substitute.
     pub is_written: bool,
-    /// The project archive that the node last extracted into the copy.
+    /// The archive of project files that the node last extracted into the copy (its seed).
     pub seed: Option<BlobId>,
-    /// The replicas that own the data, whether or not they are running. Empty if the copy is superseded, or if no
-    /// replica with a numeric index is known to have used it.
+    /// The replicas that own the data, whether or not they are running. Empty if the copy is superseded. Also empty if
+    /// no replica with a numeric index is known to have used it.
     pub writers: BTreeSet<Writer>,
 }
 
@@ -49,12 +53,12 @@ pub struct VolumeCopy {
 pub enum CopyKind {
     /// A named volume that the cluster created.
     Named,
-    /// An external volume. The node does not list it.
+    /// A volume with `external: true`. The node omits it from its list of volumes.
     External,
     /// The source of a bind mount.
     HostPath,
-    /// An anonymous volume or a modified project file. The owner is the only writer, until its containers stop mounting
-    /// the data.
+    /// An anonymous volume or a modified project file. The [`DataOwner`] is the only entry in `writers`, until its
+    /// containers stop mounting the data.
     Unnamed(DataOwner),
 }
 
@@ -63,8 +67,8 @@ pub enum CopyKind {
 pub enum CopyState {
     /// Containers may start on the copy.
     Valid,
-    /// The copy was lost with its cluster, but the backup repository has it. Even global services and those with
-    /// `reschedule: always` wait for it.
+    /// The cluster was restored from a backup, and this copy has not been restored from the backup repository yet. Even
+    /// global services and those with `reschedule: always` wait for it.
     AwaitsRestore,
     /// Another copy has superseded this one, for example after a move. No container starts on it.
     Outdated,
@@ -168,12 +172,12 @@ impl VolumeCopy {
         self.kind == CopyKind::HostPath
     }
 
-    /// Whether the data was created outside the cluster, so that the node does not list it.
+    /// Whether the data was created outside the cluster, so that the node omits it from its list of volumes.
     pub fn is_external(&self) -> bool {
         matches!(self.kind, CopyKind::External | CopyKind::HostPath)
     }
 
-    /// Returns the owner of an anonymous volume or a file.
+    /// Returns the owner of an anonymous volume or a project file.
     pub fn owner(&self) -> Option<&DataOwner> {
         match &self.kind {
             CopyKind::Unnamed(owner) => Some(owner),
@@ -207,7 +211,7 @@ impl VolumeCopy {
         self.generation > 0
     }
 
-    /// Returns the record of an anonymous volume or a file after its owner has mounted it.
+    /// Returns the record of an anonymous volume or a project file after its owner has mounted it.
     pub fn attached(self) -> Self {
         let writer = |owner: &DataOwner| Writer {
             deployment: self.deployment.clone(),
@@ -236,16 +240,16 @@ impl VolumeCopy {
         self.owner().is_some_and(|owner| owner.data.is_file())
     }
 
-    /// Whether this is an anonymous volume or a file that the replica would mount. Always false for a job run, which
-    /// inherits no data.
+    /// Whether this is an anonymous volume or a project file that the replica would mount. Always false for a job run,
+    /// which inherits no data.
     pub fn is_mounted_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
             && self.belongs_to_service(spec, &replica.service)
     }
 
-    /// Whether this is an anonymous volume or a file that the service would mount, in the replica with the owner's
-    /// index.
+    /// Whether this is an anonymous volume or a project file that the service would mount, in the replica with the
+    /// owner's index.
     ///
     /// A file is identified by its project path, so a renamed service still finds it. An anonymous volume is identified
     /// by its service, so no other service can inherit it.
@@ -261,8 +265,8 @@ impl VolumeCopy {
         writes(service) && (owner.service == *service || !writes(&owner.service))
     }
 
-    /// Whether this copy and `other` are alternatives for the same replica. An anonymous volume that was started empty
-    /// has a different name than its predecessor.
+    /// Whether this copy and `other` are alternatives for the same replica. Their Docker names may differ, because an
+    /// anonymous volume that was started empty has a new name.
     pub fn is_alternative_to(&self, other: &VolumeCopy) -> bool {
         self.volume == other.volume
             || (self.owner().is_some() && self.kind == other.kind && self.deployment == other.deployment)
@@ -276,7 +280,7 @@ impl VolumeCopy {
         VolumeCopy { kind: if is_external { CopyKind::External } else { CopyKind::Named }, ..copy }
     }
 
-    /// Returns the name that commands accept.
+    /// Returns the name that `jaco volume` commands accept, such as `shop/db`.
     pub fn name(&self) -> String {
         if self.is_host_path() { self.source.clone() } else { format!("{}/{}", self.deployment, self.source) }
     }
@@ -345,6 +349,6 @@ impl DeploymentSpec {
     }
 }
 
-/// The maximum time that a backup may freeze containers. It is below the one minute that the ingress waits for a
-/// replica that is not accepting data.
+/// The maximum time that a backup may freeze (pause) containers. It is shorter than the ingress's one-minute timeout
+/// for a replica that is not accepting data.
 pub const MAX_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);

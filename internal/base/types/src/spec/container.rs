@@ -47,7 +47,7 @@ pub struct ContainerSpec {
     /// Domain name inside the container.
     #[serde(skip_serializing_if = "is_default")]
     pub domainname: Option<String>,
-    /// The user's labels. The runtime adds JACO's labels, which take precedence.
+    /// The user's labels. jacod adds its own labels, which take precedence.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
     /// OCI annotations.
@@ -170,13 +170,16 @@ pub struct ContainerSpec {
     /// Cgroup limits.
     #[serde(skip_serializing_if = "is_default")]
     pub resources: Resources,
-    /// The project content for the container's seeded volumes. It is part of this struct so that a changed file
-    /// triggers a rollout.
+    /// The seed of each volume that has one: the archive of project files that the volume is populated from. It is part
+    /// of this struct so that a changed file triggers a rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub seeds: BTreeMap<VolumeName, BlobId>,
-    /// Whether the apply chose to merge each seed into the existing volume. Without a choice, a seed populates a new
-    /// volume, and is merged into an existing volume only if that volume had the same seed before, as in a rollback.
-    /// Empty below feature level 7, where every seed is merged.
+    /// For each seed, whether the apply chose to merge it into the existing volume.
+    ///
+    /// A seed without an entry populates a new volume. It is merged into an existing volume only if that volume had the
+    /// same seed before, as in a rollback.
+    ///
+    /// Below feature level 7, this map is empty and every seed is merged.
     #[serde(skip_serializing_if = "is_default")]
     pub seed_choices: BTreeMap<VolumeName, SeedChoice>,
     /// Secrets and configs.

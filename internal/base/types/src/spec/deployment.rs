@@ -36,8 +36,8 @@ pub struct DeploymentSpec {
     /// The secrets and configs that services use, by keys such as `secrets.token` and `configs.site`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secrets: BTreeMap<String, SecretSpec>,
-    /// The host directories that are created on first use if they are missing. They are kept outside the mounts so that
-    /// spec hashes do not change.
+    /// The host directories that are created on first use if they are missing. They are listed here, rather than
+    /// flagged in each mount, so that spec hashes do not change.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paths_to_make: std::collections::BTreeSet<String>,
     /// The rules for this deployment's previews, if `jaco.yaml` sets any. Since feature level 7.
@@ -114,7 +114,7 @@ pub struct ServiceSpec {
     /// The placement strategy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub placement: Placement,
-    /// Whether a replica must never run twice at once.
+    /// Whether a replica must never run in two containers at once, even during a network partition.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exclusive: bool,
     /// What happens to the replicas on a failed node.
@@ -147,7 +147,7 @@ pub struct ServiceSpec {
     /// Present for a sandbox template. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sandbox: Option<Box<SandboxTemplate>>,
-    /// Present if the service's settings contain placeholders.
+    /// Present if the service's settings contain placeholders, such as `{{ .Replica.Index }}`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub templates: Option<Templates>,
     /// `deploy.labels`: service labels, which are not set on the containers.
@@ -159,7 +159,7 @@ pub struct ServiceSpec {
     /// When the image is pulled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_policy: PullPolicy,
-    /// Where the pinned image comes from. Since feature level 7.
+    /// Where the image, which is pinned to a digest, comes from. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image_source: ImageSource,
     /// The architectures that the pinned image supports; empty if unknown.
@@ -187,7 +187,7 @@ pub struct ServiceSpec {
     /// [`crate::DeploymentRevision::sealed`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub sealed_hash: Option<SpecHash>,
-    /// How the image is built. An apply removes this, and leaves only the image and `built_from`.
+    /// How the image is built. `jaco apply` removes this, so a stored revision has only the image and `built_from`.
     #[serde(skip)]
     pub build: Option<Box<super::BuildSpec>>,
     /// The build [fingerprint](super::BuildSpec::fingerprint), if the cluster built the image.
@@ -251,12 +251,12 @@ pub enum ImageSource {
 pub enum Templates {
     /// Only placeholders that describe the replica itself.
     Identity,
-    /// Also placeholders for the names of peer replicas, which change with the replica count.
+    /// Also `.Replica.Peers`, the names of the other replicas, which change with the replica count.
     Peers,
 }
 
 impl Templates {
-    /// Maximum replica count of a service that lists its peers.
+    /// Maximum replica count of a service that uses `.Replica.Peers`.
     pub const MAX_PEERS: u32 = 100;
     /// Maximum number of placeholders in a service, which bounds the size of the expanded values.
     pub const MAX_PLACEHOLDERS: usize = 128;
@@ -445,7 +445,8 @@ impl DeploymentSpec {
         self.services.get(service).is_some_and(|service| service.sandbox.is_some())
     }
 
-    /// Returns the wildcard route for sandboxes. It refers to one template, but serves all of them.
+    /// Returns the wildcard route for sandboxes. Its `service` names one template, but it serves the sandboxes of all
+    /// templates.
     pub fn sandbox_route(&self) -> Option<&RouteSpec> {
         self.routes.iter().find(|route| self.is_sandbox_template(&route.service))
     }

@@ -1,5 +1,5 @@
-//! Defines the files that are uploaded with a deployment: project files, volume seeds (the initial content of a
-//! volume), secrets and configs.
+//! Defines the files that are uploaded with a deployment: project files (bind mounts with relative paths), volume seeds
+//! (the initial content of a volume), secrets and configs.
 
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,8 @@ pub struct ProjectVolume {
     /// Whether the directory holds live data. If so, project files never update the volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_live_data: bool,
-    /// The archive from `--copy-data`. Later revisions keep it until a container has run on the volume.
+    /// The archive of local data that `jaco apply --copy-data` uploaded. Later revisions keep it until a container has
+    /// run on the volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copied_data: Option<BlobId>,
     /// The project files that an apply chose not to merge into the volume. The user is not prompted again for the same

@@ -35,7 +35,7 @@ impl SpecHash {
         SpecHash::digest(format!("{} restarted {restarts}", self.0).as_bytes())
     }
 
-    /// Mixes in the peer count that placeholders are expanded with.
+    /// Mixes in the replica count that the placeholder `.Replica.Peers` is expanded with.
     #[must_use]
     pub(super) fn with_templates(self, peers: u32) -> Self {
         SpecHash::digest(format!("{} peers {peers}", self.0).as_bytes())

@@ -92,8 +92,8 @@ impl Schedule {
 
     /// Returns the first scheduled time after `time_ms`. Both are milliseconds since the Unix epoch.
     pub fn next_after(&self, time_ms: u64) -> Result<u64, ScheduleError> {
-        // As in cron, lists and ranges count as fixed times: they run exactly once, even in an hour that daylight
-        // saving time skips or repeats.
+        // As in cron, a time that a list or range specifies counts as a fixed time: the job runs exactly once for it,
+        // even in an hour that daylight saving time skips or repeats.
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)

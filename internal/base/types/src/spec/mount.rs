@@ -52,7 +52,8 @@ pub enum Mount {
     },
     /// A tmpfs mount.
     Tmpfs(TmpfsMount),
-    /// A project path. An apply converts a writable directory to a [`Mount::Volume`].
+    /// A bind mount with a relative path, whose files are uploaded. `jaco apply` converts a writable directory to a
+    /// [`Mount::Volume`].
     Project(ProjectMount),
 }
 
@@ -72,7 +73,8 @@ impl Mount {
             Mount::Volume { read_only, .. } | Mount::Bind { read_only, .. } | Mount::Anonymous { read_only, .. } => {
                 !read_only
             }
-            // A copy of a project file counts as data only after its node reports a modification.
+            // A replica's copy of a project file makes it stateful only after its node reports that the file was
+            // modified.
             Mount::Tmpfs(_) | Mount::Project(_) => false,
         }
     }

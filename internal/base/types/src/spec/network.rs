@@ -55,7 +55,7 @@ pub struct VolumeSpec {
     /// The host path that these options bind-mount.
     #[serde(skip_serializing_if = "is_default")]
     pub bound_path: Option<String>,
-    /// The project directory that the volume represents.
+    /// Set if the volume replaces a writable bind mount of a project directory, such as `./data`.
     #[serde(skip_serializing_if = "is_default")]
     pub project: Option<super::ProjectVolume>,
     /// The user's labels.

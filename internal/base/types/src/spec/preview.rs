@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::is_default;
 use crate::{DeploymentName, Domain, ErrorCode, NetworkName, SecretName, UserError};
 
-/// Separates the original's name from the label.
+/// Separates the original deployment's name from the preview's label, as in `shop--pr-42`.
 pub(crate) const LABEL_SEPARATOR: &str = "--";
 const MAX_LABEL_CHARACTERS: usize = 30;
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -15,8 +15,8 @@ pub struct Probe {
     /// The liveness probe. The container is restarted if this probe fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub alive: Option<Check>,
-    /// The startup grace period. During this period, failures of `alive` count only after it has passed once, and
-    /// health verification waits for `ready`.
+    /// The startup grace period. During it, failures of `alive` are ignored until `alive` has succeeded once. A rollout
+    /// also keeps waiting for `ready` to succeed during this period.
     pub start_period_ms: u64,
 }
 

@@ -23,7 +23,7 @@ pub struct RolloutPolicy {
     /// What to do if too many replicas fail.
     #[serde(skip_serializing_if = "is_default")]
     pub failure_action: FailureAction,
-    /// See [`crate::HealthVerification::monitor`].
+    /// How long a new container must run without failing; see [`crate::HealthVerification::monitor`].
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub monitor: Option<Duration>,
     /// `max_failure_ratio`, in thousandths.
@@ -35,7 +35,7 @@ pub struct RolloutPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureAction {
-    /// The deployment rolls back to its last stable revision.
+    /// The deployment rolls back to its last stable revision: the newest one whose rollouts all completed.
     #[default]
     Rollback,
     /// The rollout waits for an operator.

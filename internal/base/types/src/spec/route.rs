@@ -18,7 +18,7 @@ pub enum RouteTls {
     Auto,
     /// Plain HTTP only.
     Off,
-    /// HTTPS with a certificate from the internal CA.
+    /// HTTPS with a certificate from the cluster's own CA for websites (`jaco certificate authority`).
     Internal,
     /// The service terminates TLS itself.
     Passthrough,

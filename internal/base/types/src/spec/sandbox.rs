@@ -38,8 +38,8 @@ impl SandboxTemplate {
     /// Maximum number of templates in a deployment.
     pub const MAX_TEMPLATES: usize = 16;
 
-    /// Returns the defaults for this memory limit. Even with full file systems, a third of the memory remains for
-    /// processes.
+    /// Returns the defaults for this memory limit. Even if the home directory and `/tmp` are full, a third of the
+    /// memory remains for processes.
     pub fn with_memory(memory_bytes: u64) -> SandboxTemplate {
         SandboxTemplate {
             nano_cpus: 500_000_000,

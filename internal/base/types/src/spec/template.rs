@@ -73,7 +73,7 @@ impl Placeholder {
     pub fn value(self, replica: &ReplicaDesired, replicas: u32) -> String {
         let ReplicaDesired { deployment, service, index, hostname, .. } = replica;
         match self {
-            // A standby replica's ID has a suffix.
+            // Use the record's own ID, because a standby replica's ID has a suffix.
             Placeholder::Id => replica.id.to_string(),
             Placeholder::Peers => {
                 let peers = (0..replicas).filter(|other| ReplicaIndex::Index(*other) != *index);
@@ -177,7 +177,8 @@ impl DeploymentSpec {
         })
     }
 
-    /// Whether the Docker volume with this name belongs to the key. With placeholders, one key can match many volumes.
+    /// Whether the Docker volume with this name belongs to this key of the compose file's `volumes`. With placeholders,
+    /// one key can match many volumes.
     pub fn is_volume_of(&self, key: &VolumeName, volume: &str) -> bool {
         Placeholder::may_expand_to(&self.volume_pattern(key), volume)
     }

@@ -82,8 +82,8 @@ impl ContainerSpec {
 
     /// Restores the values that [`ContainerSpec::take_texts`] removed.
     ///
-    /// Labels with JACO's prefix, and log options that the spec does not list, are ignored, because the host access
-    /// check has not seen them.
+    /// Labels with the `jaco.` prefix are ignored, and so are log options that the spec does not list. The check for
+    /// settings that grant host access has not seen them.
     pub fn put_texts(&mut self, texts: ContainerTexts) {
         let ContainerTexts { command, entrypoint, environment, health_test, labels, mut log_options, hooks } = texts;
         self.hooks = hooks;

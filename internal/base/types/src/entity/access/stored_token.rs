@@ -1,4 +1,5 @@
-//! Serializes tokens so that versions that predate scoped tokens fail to parse a scoped token.
+//! Serializes tokens so that versions that predate scoped tokens fail to parse one. A scoped token is restricted to
+//! certain deployments.
 //!
 //! Those versions ignore unknown fields, and would treat the token as unscoped. They require the `role` field, so a
 //! scoped token omits it and stores its role inside `limit`. The feature level check alone is not enough: an outdated

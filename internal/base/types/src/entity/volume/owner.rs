@@ -13,7 +13,7 @@ pub struct DataOwner {
     pub service: ServiceName,
     /// The replica within its service.
     pub index: OwnerIndex,
-    /// The data within the replica.
+    /// Which of the replica's anonymous volumes or files this is.
     pub data: OwnedData,
 }
 
@@ -29,13 +29,13 @@ impl DataOwner {
 pub enum OwnerIndex {
     /// A replica's container. The replica's next container inherits the data.
     Replica(ReplicaIndex),
-    /// The container of a `jaco run` or a standby replica, created at this second in UTC. No container inherits its
-    /// data.
+    /// The container of a `jaco run` or a standby replica, identified by its creation time in UTC, to the second. No
+    /// container inherits its data.
     Run(DateTime),
 }
 
 impl OwnerIndex {
-    /// Part of the stored format and of directory names.
+    /// The text form of [`OwnerIndex::Run`]. It is part of the stored format and of directory names.
     const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
 
     /// Creates the index for a run that was created at this time. Returns `None` if the time is out of range.
