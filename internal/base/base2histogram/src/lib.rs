@@ -1,19 +1,19 @@
-//! Stands in for the crate of this name below openraft, whose statistics are its only user.
+//! Replaces the `base2histogram` crate, a dependency that only openraft uses, for its statistics.
 //!
-//! The original keeps tables for sixteen resolutions ready, 25 MiB that are written at the first use and never again, and openraft
-//! uses the third. This one has the same counters at that resolution and no tables. Remove it when the original makes its tables
-//! on demand.
+//! On first use, the original crate precomputes 25 MiB of lookup tables for sixteen resolutions, although openraft uses
+//! only the third. This replacement has the same buckets at that resolution, and no tables. Remove it once the original
+//! builds its tables on demand.
 //!
-//! Values below 8 have a bucket each; above, every power of two is cut in four.
+//! Each value below 8 has its own bucket. From 8 up, the range between two powers of two is split into four buckets.
 #![forbid(unsafe_code)]
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Buckets for all of `u64`: 4 below 4, then 4 for each further bit.
+/// The number of buckets that cover all of `u64`: one each for 0 to 3, and four for each of the other 62 bits.
 const BUCKETS: usize = 4 + 62 * 4;
 
-/// Counts values by size.
+/// A histogram with logarithmic buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64; BUCKETS]>,
@@ -28,7 +28,7 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Histogram { counts: Box::new([0; BUCKETS]), total: 0, _metadata: PhantomData }
     }
@@ -46,12 +46,13 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// Values counted.
+    /// The number of recorded values.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The least value of the bucket that holds the value at this share (0 to 1) of all in order; 0 of none.
+    /// Returns the lower bound of the bucket that contains the quantile `share` (0 to 1), or 0 if the histogram is
+    /// empty.
     pub fn percentile(&self, share: f64) -> u64 {
         let rank = ((self.total as f64 * share).ceil() as u64).clamp(1, self.total.max(1));
         let mut seen = 0_u64;
@@ -64,7 +65,7 @@ impl<T> Histogram<T> {
         0
     }
 
-    /// The percentiles that are shown.
+    /// Returns the sample count and a fixed set of percentiles.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total,
@@ -98,23 +99,23 @@ fn least_of(bucket: usize) -> u64 {
 /// Percentiles of a histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PercentileStats {
-    /// Values counted.
+    /// The number of recorded values.
     pub samples: u64,
-    /// 0.1 % are below.
+    /// The 0.1th percentile.
     pub p0_1: u64,
-    /// 1 %.
+    /// The 1st percentile.
     pub p1: u64,
-    /// 5 %.
+    /// The 5th percentile.
     pub p5: u64,
-    /// 10 %.
+    /// The 10th percentile.
     pub p10: u64,
-    /// Half.
+    /// The median.
     pub p50: u64,
-    /// 90 %.
+    /// The 90th percentile.
     pub p90: u64,
-    /// 99 %.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 99.9 %.
+    /// The 99.9th percentile.
     pub p99_9: u64,
 }
 
@@ -124,7 +125,7 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms under their names, shown as one line of percentiles each.
+/// A list of named histograms. Each is displayed as one line of percentiles.
 #[derive(Debug, Clone)]
 pub struct AsciiChart<T = ()> {
     series: Vec<(String, Histogram<T>)>,
@@ -137,24 +138,24 @@ impl<T> Default for AsciiChart<T> {
 }
 
 impl<T> AsciiChart<T> {
-    /// None yet.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         AsciiChart { series: Vec::new() }
     }
 
-    /// With one more.
-    #[allow(clippy::should_implement_trait)] // The name its user calls it by.
+    /// Adds a named histogram.
+    #[allow(clippy::should_implement_trait)] // openraft calls the method by this name.
     pub fn add(mut self, name: &str, histogram: Histogram<T>) -> Self {
         self.series.push((name.to_owned(), histogram));
         self
     }
 
-    /// As text.
+    /// Returns the chart for display. The compact and detailed forms are the same.
     pub fn compact(&self) -> &Self {
         self
     }
 
-    /// As text.
+    /// Returns the chart for display. The compact and detailed forms are the same.
     pub fn detailed(&self) -> &Self {
         self
     }

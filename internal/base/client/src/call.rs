@@ -90,8 +90,8 @@ impl Client {
     ) -> Result<T, UserError> {
         let retry_deadline = Instant::now() + RETRY_TIMEOUT;
         let mut last_error: Option<UserError> = None;
-        // The error of an attempt that may have applied the write. It takes precedence over a later no-leader error,
-        // which would wrongly imply that nothing was applied.
+        // Keep the error of any attempt that may have applied the write. It takes precedence over a later no-leader
+        // error, which would wrongly imply that nothing was applied.
         let mut unknown_outcome: Option<UserError> = None;
         for attempt in 0.. {
             let mut message = Request::new(());
@@ -124,7 +124,8 @@ impl Client {
             }
             let delay = backoff(attempt);
             if !is_retryable(retry_mode, error.code) || Instant::now() + delay > retry_deadline {
-                // A status with details comes from the daemon, so its `unreachable` does not refer to this connection.
+                // Only the daemon adds details to a gRPC status. If such a status says `unreachable`, it does not refer
+                // to this connection.
                 let is_from_daemon = !status.details().is_empty();
                 return Err(if is_from_daemon { error } else { self.final_error(retry_mode, error) });
             }
@@ -203,7 +204,8 @@ impl<T> Events<T> {
     pub async fn next(&mut self) -> Result<Option<T>, UserError> {
         let message = self.stream.message().await.map_err(|status| {
             let error = jaco_proto::from_status(&status);
-            // A status with details comes from the daemon, so its `unreachable` refers to another node.
+            // Only the daemon adds details to a gRPC status. If such a status says `unreachable`, it refers to another
+            // node.
             if status.details().is_empty() { self.client.final_error(RetryMode::Read, error) } else { error }
         })?;
         message.map(self.decode).transpose()

@@ -53,7 +53,8 @@ impl Client {
         Ok(Client { transport, endpoint, authorization, staleness: Staleness::default() })
     }
 
-    /// Makes the client record in `staleness` how stale the daemon's responses may be.
+    /// Makes the client record in `staleness` how long the daemon has been without a quorum, which is how stale its
+    /// responses may be.
     #[must_use]
     pub fn with_staleness(self, staleness: Staleness) -> Client {
         Client { staleness, ..self }

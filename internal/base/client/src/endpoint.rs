@@ -13,7 +13,7 @@ pub const DEFAULT_SOCKET: &str = "/var/run/jaco/jaco.sock";
 /// Default path of the cluster CA certificate on a node.
 pub const DEFAULT_CA_CERT: &str = "/var/lib/jaco/node/ca.crt";
 
-/// The user's connection options, merged from flags, environment variables and the context.
+/// The user's connection options, merged from flags, environment variables and the context (`jaco context`).
 #[derive(Debug, Clone, Default)]
 pub struct EndpointOptions {
     /// The control socket, or `None` for the default. Ignored if `remote` is set.
@@ -62,7 +62,7 @@ pub enum Endpoint {
     Socket(PathBuf),
     /// Remote daemons.
     Remote(Remote),
-    /// The daemon that this client runs in.
+    /// The daemon in the same process as this client.
     InProcess(InProcessServices),
 }
 

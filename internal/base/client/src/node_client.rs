@@ -1,8 +1,9 @@
 //! Calls other nodes in the cluster, authenticating with this node's certificate.
 //!
-//! Each peer has one connection for Raft and short calls, one for logs, and one for blobs. Each exec or volume
-//! operation uses a dedicated connection. A connection is closed when its peer is unresponsive for 3 s, whether or not
-//! it is in use, and the next call reconnects. Idle connections are closed too, except between two voters.
+//! Each peer has one connection for Raft and short calls, one for logs, and one for blobs (content-addressed files,
+//! such as uploaded project files). Each exec or volume operation uses a dedicated connection. A connection is closed
+//! when its peer is unresponsive for 3 s, whether or not it is in use, and the next call reconnects. Idle connections
+//! are closed too, except between two Raft voters.
 
 mod requests;
 
@@ -32,8 +33,8 @@ use crate::codec::Messages;
 
 /// Between nodes, a TCP connection succeeds quickly or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A dead connection is closed after the interval plus the timeout. A node's session with the leader receives a
-/// response every second, so that connection needs no pings.
+/// A dead connection is closed after the interval plus the timeout. A node's session (its heartbeat stream to the
+/// leader) receives a response every second, so that connection needs no pings.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1100);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
@@ -111,11 +112,11 @@ struct Inner {
 /// must not wait for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Purpose {
-    /// Raft, sessions and short calls.
+    /// Raft, heartbeat streams (sessions) and short calls.
     Control,
     /// Log streams, whose readers may stall indefinitely.
     Logs,
-    /// Blobs and log copies, which would saturate the Raft connection.
+    /// Blobs and the replication of stored container logs, which would saturate the Raft connection.
     Blobs,
 }
 
@@ -221,7 +222,7 @@ impl NodeClient {
         })
     }
 
-    /// Opens a session with the leader.
+    /// Opens the heartbeat stream (session) to the leader.
     pub fn session(
         &self,
         node: NodeId,

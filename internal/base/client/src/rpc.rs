@@ -43,7 +43,7 @@ calls! {
     sandbox_list = sandboxes::LIST(ListSandboxesRequest) -> SandboxList, Read;
     /// Returns a sandbox, with its tokens.
     sandbox_get = sandboxes::GET(SandboxRequest) -> Sandbox, Read;
-    /// Extends a sandbox's deadline.
+    /// Changes a sandbox's expiry time.
     sandbox_extend = sandboxes::EXTEND(ExtendSandboxRequest) -> Sandbox, NotIdempotent;
     /// Stops a sandbox and keeps its record.
     sandbox_stop = sandboxes::STOP(SandboxRequest) -> Sandbox, NotIdempotent;
@@ -51,7 +51,7 @@ calls! {
     sandbox_remove = sandboxes::REMOVE(SandboxRequest) -> Sandbox, NotIdempotent;
     /// Returns the caller's identity.
     own_token = tokens::GET_OWN(GetOwnTokenRequest) -> OperatorToken, Read;
-    /// Registers the code of a dashboard login link.
+    /// Registers the one-time code of a dashboard login link.
     issue_link = tokens::ISSUE_LINK(IssueLinkRequest) -> IssueLinkResponse, Deduplicated;
     /// Ends the caller's login sessions on the dashboard domain.
     end_logins = tokens::END_LOGINS(EndLoginsRequest) -> EndLoginsResponse, Deduplicated;
@@ -81,17 +81,17 @@ calls! {
     set_log_level = node::SET_LOG_LEVEL(SetLogLevelRequest) -> SetLogLevelResponse, Read;
     /// Lists all networks, or one network with its replicas.
     network_list = networks::LIST(ListNetworksRequest) -> ListNetworksResponse, Read;
-    /// Probes the mesh from the responding node.
+    /// Tests the WireGuard mesh from the responding node.
     check_mesh = networks::CHECK_MESH(CheckMeshRequest) -> CheckMeshResponse, Read;
     /// Checks whether one replica is allowed to connect to another, and whether it can.
     explain_connection = networks::EXPLAIN_CONNECTION(ExplainConnectionRequest) -> ExplainConnectionResponse, Read;
     /// Lists the certificates of all domains.
     certificate_list = certificates::LIST(ListCertificatesRequest) -> ListCertificatesResponse, Read;
-    /// Returns the internal CA.
+    /// Returns the CA for routes with `tls: internal`.
     get_authority = certificates::GET_AUTHORITY(GetAuthorityRequest) -> InternalAuthority, Read;
     /// Returns the cluster settings.
     get_settings = settings::GET(GetSettingsRequest) -> SettingsResponse, Read;
-    /// Returns the blobs that are missing on the node.
+    /// Returns which of these blobs (content-addressed files, such as project archives) are missing on the node.
     missing_blobs = blobs::LACKING(BlobList) -> BlobList, Read;
     /// Stores a chunk of a blob. Idempotent.
     write_blob = blobs::WRITE(BlobPiece) -> WriteBlobResponse, Read;
@@ -113,7 +113,7 @@ calls! {
     node_labels = node_labels::GET(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// Lists the volumes on all nodes.
     volume_list = volumes::LIST(ListRequest) -> ListVolumesResponse, Read;
-    /// Abandons a valid volume copy in favor of another copy or an empty volume.
+    /// Switches a volume's replicas from the copy that they use to another node's copy, or to an empty volume.
     volume_choose = volumes::CHOOSE(ChooseCopyRequest) -> ChooseCopyResponse, NotIdempotent;
     /// Returns the schedules and results of repository backups.
     backup_status = backups::STATUS(BackupStatusRequest) -> BackupStatus, Read;
@@ -123,7 +123,7 @@ calls! {
     explain = scheduler::EXPLAIN(ExplainRequest) -> ExplainResponse, Read;
     /// Requests that a node install a release.
     request_upgrade = upgrades::REQUEST(RequestUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
-    /// Acquires the upgrade lock for the responding node.
+    /// Acquires the cluster-wide upgrade lock for the responding node, so that nodes upgrade one at a time.
     begin_upgrade = upgrades::BEGIN(BeginUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
     /// Releases the upgrade lock.
     finish_upgrade = upgrades::FINISH(FinishUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
@@ -183,7 +183,7 @@ changes! {
     certificate_remove = certificates::REMOVE(ChangeCertificateRequest) -> ChangeCertificateResponse;
     /// Clears the backoff after a failed certificate order.
     certificate_retry = certificates::RETRY(ChangeCertificateRequest) -> ChangeCertificateResponse;
-    /// Creates the internal CA.
+    /// Creates the CA for routes with `tls: internal`.
     create_authority = certificates::CREATE_AUTHORITY(CreateAuthorityRequest) -> InternalAuthority;
     /// Changes cluster settings.
     set_settings = settings::SET(SetSettingsRequest) -> SettingsResponse;
@@ -205,7 +205,8 @@ changes! {
     token_issue = tokens::ISSUE(IssueTokenRequest) -> IssueTokenResponse;
     /// Revokes an operator's token and certificates.
     token_revoke = tokens::REVOKE(RevokeTokenRequest) -> RevokeTokenResponse;
-    /// Starts a CA rotation. A preview only lists the tokens and certificates that would become invalid.
+    /// Starts a CA rotation. In preview mode, the call only lists the tokens and certificates that would become
+    /// invalid.
     rotate_ca = cluster::ROTATE_CA(RotateCaRequest) -> RotateCaResponse;
     /// Scales, restarts, stops or starts services of a deployment.
     change_services = deploy::CHANGE_SERVICES(ChangeServicesRequest) -> ApplyResponse;
@@ -256,9 +257,9 @@ streams! {
     volume_backup = volumes::BACKUP(VolumeOnNode) -> VolumeEvent;
     /// Streams archives of several volumes, all taken at the same point in time.
     volume_backup_frozen = volumes::BACKUP_FROZEN(FrozenBackupRequest) -> VolumeEvent;
-    /// Moves a volume with its services.
+    /// Moves a volume, and the services that use it, to another node.
     volume_move = volumes::MOVE(MoveVolumeRequest) -> VolumeEvent;
-    /// Copies a Docker Compose volume.
+    /// Copies the data of a Docker Compose volume into a deployment's volume.
     volume_copy_from_compose = volumes::COPY_FROM_COMPOSE(ComposeVolume) -> VolumeEvent;
     /// Deletes a volume.
     volume_remove = volumes::REMOVE(VolumeOnNode) -> VolumeEvent;
@@ -296,7 +297,7 @@ impl Client {
         self.server_streaming(&rpc::cluster::BACKUP, &BackupRequest {}, deadline).await
     }
 
-    /// Rotates the data key. Generates the request ID.
+    /// Rotates the data key, which encrypts the secrets in the cluster state. Generates the request ID.
     pub async fn rotate_key(&self, deadline: Deadline) -> Result<RotateKeyResponse, UserError> {
         let request = RotateKeyRequest { request_id: Some(self.new_request_id(deadline).await?) };
         self.unary(&rpc::cluster::ROTATE_KEY, RetryMode::Deduplicated, &request, deadline).await

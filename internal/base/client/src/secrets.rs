@@ -24,7 +24,7 @@ pub fn new_login_code() -> Result<LoginCode, UserError> {
     LoginCode::generate().map_err(|error| UserError::internal("cannot generate a login code", error))
 }
 
-/// Generates a recovery key.
+/// Generates a recovery key, which decrypts the cluster's backups.
 ///
 /// # Errors
 /// `internal` if the system random number generator fails.

@@ -103,7 +103,7 @@ pub struct NoReply(String);
 #[derive(Default)]
 pub struct Client {
     proxies: Proxies,
-    /// Cached connectors with their extra roots and load time, the oldest first.
+    /// The cached connectors, oldest first. Each has its extra root certificates (PEM) and the time when it was loaded.
     connectors: Mutex<Vec<(String, Instant, WebConnector)>>,
 }
 
@@ -150,7 +150,8 @@ impl Client {
             (Some(proxy), _) => {
                 let opened = Box::pin(async {
                     let address = Url::parse(&proxy.uri().to_string()).map_err(io::Error::other)?;
-                    // The destination's CAs must not be able to impersonate the proxy, which receives credentials of its own.
+                    // Verify the proxy without `extra_roots`. The destination's CAs must not be able to impersonate the
+                    // proxy, which receives credentials of its own.
                     let stream = self.wrap_tls(&address, Box::new(connect(&address).await?), "").await?;
                     if is_plain_http { Ok(stream) } else { tunnel(stream, proxy, socket_uri(url, "https")?).await }
                 });

@@ -18,7 +18,7 @@ use crate::text::cause;
 /// Local destinations, which a proxy would resolve to its own host or not at all. In `NO_PROXY` syntax.
 const ALWAYS_DIRECT: &str = "localhost,127.0.0.0/8,::1,::ffff:127.0.0.0/104,0.0.0.0,::,jaco.internal";
 
-/// The reason for a 407 response.
+/// The error message for a 407 response.
 pub(crate) const AUTHENTICATION_REQUIRED: &str = "the proxy requires authentication (HTTP 407); set valid credentials \
                                                   in jacod's proxy URL, as in http://USER:PASSWORD@HOST:PORT";
 /// The advice for a server that the proxy may be blocking.
@@ -50,7 +50,7 @@ impl Proxies {
             }
         });
         let no_proxy = read("NO_PROXY");
-        // The matcher applies `*` only to host names.
+        // The matcher applies `*` only to host names, so add the ranges that match every IP address.
         let all_addresses = if no_proxy.trim() == "*" { "0.0.0.0/0,::/0" } else { "" };
         let direct = [ALWAYS_DIRECT, &no_proxy, all_addresses].join(",");
         let matcher = Matcher::builder().https(https).http(http).all(all).no(direct).build();

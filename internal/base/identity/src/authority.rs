@@ -46,7 +46,8 @@ pub(crate) const MAX_TIME_MS: u64 = 16_725_225_600_000;
 pub struct NodeGrant {
     /// The node ID.
     pub node_id: NodeId,
-    /// The cluster's current incarnation ID, which changes on every recovery or restore.
+    /// The cluster's current incarnation ID: a random number that changes on every `jaco cluster recover` or
+    /// `jaco restore`.
     pub incarnation: u64,
     /// The node's hostname.
     pub hostname: Hostname,
@@ -200,7 +201,7 @@ impl Authority {
     }
 
     /// Signs a node certificate for server and client authentication. The CSR may contain only names and addresses from
-    /// the grant. The certificate contains all of the grant's names and addresses.
+    /// the [`NodeGrant`]. The certificate contains all of them.
     ///
     /// The certificate is backdated as far as [`MAX_VALIDITY`] permits, so that it stays valid if the signer's clock
     /// was ahead and is corrected later.
@@ -305,7 +306,7 @@ impl Period {
     }
 }
 
-// By value, because `map_err` passes it that way.
+// Takes the error by value, because `map_err` passes it that way.
 #[allow(clippy::needless_pass_by_value)]
 fn library_error(error: rcgen::Error) -> SignError {
     SignError::Library { reason: error.to_string() }

@@ -1,6 +1,7 @@
 //! Encrypts secrets with the cluster's data key before they enter the cluster state.
 //!
-//! - The data key itself is stored only as copies, each encrypted to one node's key or to the recovery key.
+//! - The data key itself is stored only as copies, each encrypted to one node's key or to the recovery key (which
+//!   `jaco cluster init` prints, and a restore requires).
 //! - Secrets are encrypted with XChaCha20-Poly1305 and a random 192-bit nonce. Random 96-bit nonces would be safe only
 //!   for a limited number of messages, which would require a cluster-wide counter.
 //! - A secret's context (the kind and key of its record) is authenticated as associated data, so an encrypted value

@@ -94,7 +94,8 @@ pub struct JoinRecord {
     pub node_id: NodeId,
     /// The hostname that the node joined with.
     pub hostname: Hostname,
-    /// The cluster's incarnation ID at join time. It changes on every recovery or restore.
+    /// The cluster's incarnation ID at join time: a random number that changes on every `jaco cluster recover` or
+    /// `jaco restore`.
     pub incarnation: u64,
     /// SHA-256 fingerprint of the CA certificate, as 64 hex digits.
     pub ca_fingerprint: String,
@@ -116,7 +117,7 @@ pub struct JoinedNode {
     pub node_id: NodeId,
     /// SHA-256 hashes of the public keys that its certificates may use, in lowercase hex.
     pub public_keys: Vec<String>,
-    /// `host:port` of its cluster port.
+    /// The `host:port` on which it accepts node-to-node traffic.
     pub address: String,
 }
 

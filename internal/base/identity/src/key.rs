@@ -80,7 +80,7 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-// By value, because `map_err` passes it that way.
+// Takes the error by value, because `map_err` passes it that way.
 #[allow(clippy::needless_pass_by_value)]
 fn unusable(error: rcgen::Error) -> KeyError {
     KeyError::Unusable { reason: error.to_string() }

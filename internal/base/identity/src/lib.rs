@@ -2,12 +2,13 @@
 //!
 //! Invariants:
 //! - No other crate builds a TLS configuration; `clippy.toml` and a policy test enforce this. Every configuration for
-//!   cluster connections verifies the peer against the cluster CA. The `Web…` types are for the ingress and ACME.
+//!   cluster connections verifies the peer against the cluster CA. The `Web…` types are for the ingress (the built-in
+//!   reverse proxy) and ACME.
 //! - Private keys, tokens and data keys are zeroized on drop, and never appear in `Debug` or `Display` output. Copies
 //!   that the TLS and certificate libraries keep for signing are not zeroized.
 //! - This crate makes no membership or authorization decisions. A [`RemoteIdentity`] only identifies the subject of a
-//!   verified certificate: on every call, the caller checks the node ID, public key, incarnation and expiry against the
-//!   cluster state.
+//!   verified certificate: on every call, the caller checks the node ID, public key, expiry and incarnation ID (which
+//!   changes on every cluster recovery or restore) against the cluster state.
 //! - The clock is a parameter ([`WallClock`]); pure functions take `now_ms`, in milliseconds since the Unix epoch.
 //!
 //! The crate has no tasks or channels. Handshakes have a timeout. [`NodeDirectory`] blocks for a few disk syncs, so use

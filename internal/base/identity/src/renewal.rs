@@ -26,8 +26,9 @@ impl RenewalReason {
 /// Returns why a certificate with this validity period must be renewed now, or `None` if no renewal is due. New
 /// certificates are valid for `validity` from the time of signing.
 ///
-/// Renewal depends on the time until expiry, because the start is backdated. A certificate that would outlast a new one
-/// is kept: the local clock may be behind, in which case a new certificate might already be expired.
+/// Renewal depends on the time until expiry, because the start is backdated. A certificate that expires later than a
+/// new one would is not renewed: the local clock may be behind, in which case a new certificate might already be
+/// expired.
 pub fn renewal_reason(
     (not_before_ms, not_after_ms): (u64, u64),
     validity: Duration,

@@ -22,7 +22,7 @@ pub(crate) fn directory(path: &Path, mode: u32, owner: Owner) -> io::Result<()> 
 pub(crate) fn file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
     let temporary = AtomicFile::create(&path.with_added_extension("tmp"), mode & 0o600)?;
     owner.apply_to(temporary.as_file())?;
-    // The group gets access only after the file has its final group.
+    // Set the mode last, so that group permissions never apply to the wrong group.
     temporary.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
     temporary.commit_with(content, path, Durability::Full)
 }

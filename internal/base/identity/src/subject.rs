@@ -28,7 +28,8 @@ pub enum Subject {
         cluster_id: String,
         /// The node ID.
         node_id: NodeId,
-        /// The cluster's incarnation ID at the time of signing. It changes on every recovery or restore.
+        /// The cluster's incarnation ID at the time of signing: a random number that changes on every
+        /// `jaco cluster recover` or `jaco restore`.
         incarnation: u64,
     },
     /// An operator.

@@ -2,8 +2,8 @@
 //!
 //! A [`Supervisor`] owns all tasks. There are two kinds:
 //! - A *control loop* ([`Supervisor::spawn_loop`]) runs its body once at startup, then whenever its [`Wake`] is
-//!   notified (debounced, with a maximum wait) and on a slow periodic tick. A wake-up does not say what changed, so the
-//!   body runs a full, idempotent pass each time.
+//!   notified (debounced, with a maximum wait) and on a slow periodic tick. A wake-up does not say what changed, so
+//!   each run (a *pass*) reads all of its inputs again, and is idempotent.
 //! - A *service* ([`Supervisor::spawn_service`]) is one long-running future. When it exits, the node stops or the
 //!   service is restarted.
 //!

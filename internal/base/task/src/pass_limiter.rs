@@ -1,5 +1,5 @@
-//! Rate-limits a control loop's passes over the whole cluster, without delaying the few passes that a single change
-//! needs.
+//! Rate-limits a control loop's passes (runs) over the whole cluster, without delaying the few passes that a single
+//! change needs.
 
 use std::time::Duration;
 

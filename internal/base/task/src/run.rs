@@ -23,7 +23,7 @@ pub struct LoopSpec {
     /// The periodic tick: the maximum time between the end of one run and the next, unless [`LoopBody::period`]
     /// overrides it.
     pub period: Duration,
-    /// The quiet time between a wake-up and the run. Zero runs immediately.
+    /// The loop runs once no further wake-up has arrived for this long. With zero, it runs immediately.
     pub debounce: Duration,
     /// The maximum time by which further wake-ups may delay a run.
     pub max_wait: Duration,
@@ -222,7 +222,7 @@ pub(crate) async fn run_loop(
             Err(message) => spec.backoff.delay(record.failed(&message), jitter()),
         };
         record.set_state(TaskState::Backoff);
-        // Wake-ups do not shorten the delay. Otherwise a failing loop that is woken often would spin.
+        // Wake-ups do not shorten the retry delay. Otherwise a failing loop that is woken often would spin.
         let _ = tokio::time::timeout(wait, shutdown.cancelled()).await;
     }
 }

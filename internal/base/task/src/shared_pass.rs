@@ -1,4 +1,4 @@
-//! Coalesces concurrent requests for the same full pass into one.
+//! Coalesces concurrent requests for the same idempotent work (a pass) into one run.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

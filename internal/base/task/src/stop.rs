@@ -48,8 +48,8 @@ pub(crate) async fn stop(stage: &[Arc<TaskRecord>], until: Instant) -> Vec<Arc<T
     overdue
 }
 
-/// Returns the deadline of a stage. The last stage may use all the remaining time and any other stage half of it, so
-/// that later stages can still stop gracefully if one hangs.
+/// Returns the deadline of a stage. The last stage may use all the remaining time. Any other stage may use only half of
+/// it, so that later stages can still stop gracefully if one hangs.
 pub(crate) fn stage_deadline(deadline: Instant, is_last: bool) -> Instant {
     let remaining = deadline.saturating_duration_since(Instant::now());
     if is_last { deadline } else { Instant::now() + remaining / 2 }

@@ -44,7 +44,7 @@ pub struct MemoryDisk {
     pub log: Arc<MemoryLog>,
     /// Its snapshots.
     pub snapshots: Arc<MemorySnapshots>,
-    /// Its sequence number file.
+    /// The file with its [`jaco_types::SequenceNumber`], which detects cloned and restored disks.
     pub sequence_file: Arc<MemorySequenceFile>,
 }
 
@@ -185,8 +185,8 @@ impl MemoryCluster {
         self.disks.get(&node)
     }
 
-    /// Gives a stopped machine another disk, which belongs to `node`. If the machine's ID differs from the node's, it
-    /// has a different address.
+    /// Gives a stopped machine a disk that belongs to `node`. If `machine` differs from `node`, the node then runs at
+    /// another address, as a clone would.
     pub fn insert_disk(&mut self, machine: NodeId, node: NodeId, disk: MemoryDisk) {
         self.network.add_machine(machine, node);
         self.disks.insert(machine, disk);

@@ -259,7 +259,7 @@ pub fn replica_observed(desired: &ReplicaDesired, state: ReplicaState) -> Replic
     }
 }
 
-/// Returns the first data key, with a copy for each of these nodes.
+/// Returns the cluster's first data key, with an encrypted copy for each of these nodes.
 pub fn data_key(nodes: impl IntoIterator<Item = NodeId>) -> DataKey {
     let copies = nodes.into_iter().map(|node| (node.to_string(), format!("for {node}"))).collect();
     DataKey { epoch: 1, copies, recovery: "recovery".to_owned() }
@@ -279,7 +279,7 @@ pub fn route(domain: &str, deployment: &str, service: &str, port: u16) -> Route 
     }
 }
 
-/// Returns a claim owned by a deployment.
+/// Returns a claim (a cluster-wide reservation of a name or port) that a deployment owns.
 pub fn claim(kind: ClaimKind, key: &str, owner: &str) -> Claim {
     Claim { kind, key: key.to_owned(), owner: deployment_name(owner), detail: String::new() }
 }

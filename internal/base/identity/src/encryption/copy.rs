@@ -1,4 +1,5 @@
-//! Encrypts and decrypts copies of the data key, each for one recipient's X25519 key.
+//! Encrypts and decrypts copies of the data key (the key that encrypts secrets in the cluster state). Each copy is
+//! encrypted to one recipient's X25519 key.
 
 use std::fmt;
 use std::str::FromStr;
@@ -189,7 +190,7 @@ impl DataKeyCopy {
         Ok(DataKey::from_parts(self.key_epoch, bytes))
     }
 
-    /// Returns the epoch of the encrypted data key.
+    /// Returns the epoch (key version) of the encrypted data key.
     pub fn key_epoch(&self) -> u64 {
         self.key_epoch
     }

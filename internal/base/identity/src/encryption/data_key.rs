@@ -42,7 +42,7 @@ pub enum EncryptionError {
     /// This node does not have the data key that encrypted the value.
     #[error("the encrypted value requires data key {epoch}, which this node does not have")]
     UnknownEpoch {
-        /// The epoch of that key.
+        /// The epoch (version) of that key.
         epoch: u64,
     },
     /// This node has no data key at all.

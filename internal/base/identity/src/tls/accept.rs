@@ -73,7 +73,8 @@ impl Acceptor {
         Acceptor::new(options, Admission::Api)
     }
 
-    /// Creates the acceptor for the cluster port, which accepts only nodes with currently valid certificates.
+    /// Creates the acceptor for the node-to-node port (`cluster_addr`), which accepts only nodes with currently valid
+    /// certificates.
     pub fn nodes(options: ServerOptions) -> Result<Acceptor, ConfigError> {
         Acceptor::new(options, Admission::Nodes)
     }

@@ -1,7 +1,8 @@
 //! Accepts any server certificate, for upstream containers that serve only HTTPS.
 //!
 //! Their certificates are self-signed, often expired, and sometimes in a format too old to parse. The ingress
-//! identifies the container by its address, which is reachable only through the mesh or the node's own bridge.
+//! identifies the container by its address, which is reachable only through the WireGuard mesh or the node's own
+//! bridge.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -44,8 +44,8 @@ impl Root {
         self.trusted.load(Ordering::Relaxed)
     }
 
-    /// Returns whether this CA signed a certificate, which may have expired. The client check also works for servers,
-    /// since node certificates are valid for both uses.
+    /// Returns whether this CA signed a certificate, which may have expired. It validates the certificate as a client
+    /// certificate, which also works for servers, since node certificates are valid for both uses.
     fn has_signed(&self, leaf: &Certificate) -> bool {
         let end = unix_time(leaf.info().not_after_ms);
         self.client_verifier.verify_client_cert(leaf.pki_der(), &[], end).is_ok()

@@ -16,7 +16,8 @@ pub enum RemoteIdentity {
         node_id: NodeId,
         /// Hash of the key that the peer proved it holds. The cluster state identifies a node by its ID and keys.
         public_key: PublicKeyHash,
-        /// The cluster's incarnation ID at the time of signing. It changes on every recovery or restore.
+        /// The cluster's incarnation ID at the time of signing: a random number that changes on every
+        /// `jaco cluster recover` or `jaco restore`.
         incarnation: u64,
         /// Certificate expiry, in milliseconds since the Unix epoch.
         not_after_ms: u64,

@@ -1,4 +1,4 @@
-//! Builds the TLS configurations for web traffic: the ingress server, and the ACME client.
+//! Builds the TLS configurations for web traffic: the ingress (the built-in reverse proxy), and the ACME client.
 //!
 //! Unlike cluster connections, these also allow TLS 1.2, resume sessions, and prefer X25519MLKEM768 (docs/adr/0017).
 
@@ -54,7 +54,8 @@ impl ClientHello {
 #[derive(Clone)]
 pub struct WebAcceptor {
     tls13: Arc<ServerConfig>,
-    /// Issues no tickets, because in TLS 1.2 a ticket key would also decrypt the session's recorded traffic.
+    /// The configuration for TLS 1.2 clients. It issues no session tickets, because in TLS 1.2 a ticket key would also
+    /// decrypt the session's recorded traffic.
     tls12: Arc<ServerConfig>,
 }
 

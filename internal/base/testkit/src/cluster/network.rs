@@ -72,7 +72,7 @@ type Forger = Arc<dyn Fn(NodeId, &PeerRequest) -> Option<Bytes> + Send + Sync>;
 #[derive(Default)]
 struct State {
     services: BTreeMap<NodeId, Attached>,
-    /// The machines that run a node at an address other than its original one, each with that node.
+    /// Maps each machine that runs a node at a different address than the original, as a clone does, to that node.
     machines: BTreeMap<NodeId, NodeId>,
     /// Counts how often a node was attached.
     attachments: u64,
@@ -80,7 +80,7 @@ struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
     filter: Option<RequestFilter>,
     forger: Option<Forger>,
-    /// The links on which the forger may respond, as (from, to).
+    /// The links on which responses may be forged (see [`MemoryNetwork::forge`]), as (from, to).
     forged: BTreeSet<(NodeId, NodeId)>,
     conditions: NetworkConditions,
 }
@@ -93,7 +93,8 @@ struct Attached {
     service: Arc<dyn PeerService>,
 }
 
-/// The two ends of a connection: each a node and the number of its attachment.
+/// The two ends of a connection: each is a node ID and the value of the `attachments` counter from when that node was
+/// attached.
 #[derive(Clone, Copy)]
 struct Connection {
     from: (NodeId, u64),
