@@ -39,10 +39,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("calls.rs"), format!("&{calls:?}"))?;
     std::fs::write(out.join("rpc.rs"), services.into_iter().map(rpc_module).collect::<String>())?;
-    // BTreeMap: maps are printed in sorted key order.
-    // Bytes: messages between members are forwarded unchanged, and records are sent as the store holds them.
+    // Use `BTreeMap`, so that maps are printed in key order. Use `Bytes` for data that is passed on unchanged: messages
+    // between nodes, and records from the store.
     let builder = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
-    // These requests carry secrets.
+    // Derive no `Debug` for these requests, because they carry secrets.
     let builder = builder.skip_debug([
         ".jaco.v1.AddAlertTargetRequest",
         ".jaco.v1.AddCertificateRequest",

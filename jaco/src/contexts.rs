@@ -1,4 +1,5 @@
-//! Reads and writes the clusters file, which lists the known remote clusters and the current context.
+//! Reads and writes the clusters file, `clusters.yaml`. It lists the contexts (remote clusters with their credentials),
+//! and names the current one.
 //!
 //! The file may contain tokens, so it is rejected unless its mode is exactly 0600, and error messages never quote its
 //! contents.
@@ -104,7 +105,8 @@ impl Context {
     pub fn replace_node(&mut self, removed: &str, remaining: Vec<String>) {
         self.server_addrs.retain(|address| address != removed);
         if self.server_name.is_some() && !self.server_addrs.is_empty() {
-            // `server_name` applies to the remaining addresses. The other nodes' certificates have different names.
+            // Add no addresses. `server_name` applies to every address in the context, and the other nodes'
+            // certificates have different names.
             return;
         }
         self.server_name = None;

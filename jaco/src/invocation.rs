@@ -41,7 +41,7 @@ pub struct Invocation<'a> {
 
 impl<'a> Invocation<'a> {
     /// Initializes logging and reads the token. With `--token-file -`, this blocks until a token arrives on standard
-    /// input. Call it before the runtime installs its SIGINT handler, or Ctrl-C would not work during that wait.
+    /// input. Call it before tokio installs its SIGINT handler, or Ctrl-C would not work during that wait.
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
         let other_lines = OtherLines::default();
         init_logging(log_level(global, environment)?, other_lines.clone());

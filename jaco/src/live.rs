@@ -13,7 +13,8 @@ use crate::pager::{KeyAction, Pager};
 use crate::terminal::{Screen, stdout_screen};
 use crate::text::duration;
 
-/// The redraw interval when nothing else triggers one. Ages increase and image pulls progress without an event.
+/// The redraw interval when nothing else triggers one. It is needed because displayed ages and image pull progress
+/// change without an event.
 pub const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A process terminated by a signal exits with this code plus the signal number.

@@ -24,7 +24,7 @@ pub enum Format {
     Yaml,
 }
 
-/// Writes views to an output.
+/// Writes views (the printable forms of results) to an output.
 pub struct Printer<W: Write> {
     out: W,
     format: Format,

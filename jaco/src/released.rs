@@ -1,6 +1,7 @@
-//! Tests that the released interface is still there; `tests/released/README.md` explains the record.
+//! Tests that the interface of each earlier release is still supported. `tests/released/README.md` explains how that
+//! interface is recorded.
 //!
-//! The flags and metrics of `jacod` are tested in that program. Everything else is here.
+//! The flags and metrics of `jacod` are tested in its own crate. Everything else is tested here.
 
 #[path = "../../tests/released/code/command_line.rs"]
 mod command_line;

@@ -33,7 +33,7 @@ impl PrintedLines {
         self.printed.is_empty()
     }
 
-    /// Records that a new stream is starting.
+    /// Records that a new stream is starting, which will repeat some of the printed lines.
     pub fn expect_repeats(&mut self) {
         self.repeated.clone_from(&self.printed);
     }

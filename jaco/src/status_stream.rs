@@ -62,17 +62,17 @@ impl<'a> StatusStream<'a> {
         self.connected.subscribe()
     }
 
-    /// Returns the first status immediately, and each later one after a change, or after `tick` without one. It may
-    /// equal the previous status.
+    /// Returns the first status immediately, and each later one after a change, or when `tick` elapses without a
+    /// change. It may equal the previous status.
     ///
-    /// Fails with any error from the daemon, or with `unreachable` after 15 s without a connection. The future can be
-    /// dropped without losing a change.
+    /// Fails with any error from the daemon, or with `unreachable` after 15 s without a connection. This method is
+    /// cancel safe.
     pub async fn next(&mut self, tick: Option<Duration>) -> Result<StatusResponse, UserError> {
         loop {
             let response = match tick {
                 Some(tick) if self.has_started => match timeout(tick, self.next_change()).await {
                     Ok(response) => response,
-                    // Image pulls progress without a state change.
+                    // Poll, because image pull progress does not trigger a watch event.
                     Err(_) => self.read().await,
                 },
                 Some(_) | None => self.next_change().await,

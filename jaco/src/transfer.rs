@@ -26,7 +26,7 @@ pub use local_file::{check_replaceable, local_error};
 pub const CHUNK_BYTES: usize = 64 * 1024;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A running action on a container, or a running command on a volume.
+/// A running `Deploy.Exec` action on a container, such as a file copy, or a running command on a volume.
 pub struct Transfer {
     pub input: Option<Input>,
     responses: Responses,

@@ -1,7 +1,8 @@
 //! Decides which daemon a command connects to, and with which credentials and CA certificate.
 //!
-//! A context's own credentials, CA and server name take precedence over the environment, which may be meant for another
-//! cluster. Only the command line takes precedence over the context.
+//! A context is a saved cluster connection (`jaco context`). Its own credentials, CA and server name take precedence
+//! over the environment, which may be meant for another cluster. Only the command line takes precedence over the
+//! context.
 
 use std::path::PathBuf;
 
@@ -25,7 +26,7 @@ pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {
 /// Returns the path of the clusters file.
 pub fn clusters_file(environment: Environment<'_>) -> Result<PathBuf, UserError> {
     contexts::default_path(environment).ok_or_else(|| {
-        UserError::new(ErrorCode::Usage, "cannot locate the clusters file: neither XDG_CONFIG_HOME nor HOME is set")
+        UserError::new(ErrorCode::Usage, "cannot locate clusters.yaml: neither XDG_CONFIG_HOME nor HOME is set")
     })
 }
 

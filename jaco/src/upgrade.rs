@@ -99,7 +99,7 @@ impl CommandRunner for LocalHost<'_> {
     }
 
     async fn run_package_manager(&self, mut command: Command, limit: Duration) -> io::Result<()> {
-        // `packaging/lifecycle.sh` reads this.
+        // Tells `packaging/lifecycle.sh` not to restart the daemon, because the upgrade does that itself.
         command.env("JACO_CALLER_RESTARTS", "1");
         self.output(command, limit).await.map(drop)
     }

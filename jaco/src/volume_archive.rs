@@ -7,7 +7,7 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Enough to hold the first entry of a cluster backup.
+/// The number of bytes that are inspected: enough for the first entry of a cluster backup.
 const PREFIX_BYTES: u64 = 16 * 1024;
 
 /// Opens a tar archive, optionally gzipped. `-` is standard input.

@@ -39,13 +39,13 @@ pub struct Target {
     pub deployment: String,
     /// The revision that should run.
     pub revision: u64,
-    /// The attempt that the change started.
+    /// The deployment's attempt number after the change. Each apply and rollback increments it.
     pub attempt: u64,
-    /// The Raft index of the change. An older snapshot does not reflect it.
+    /// The Raft index of the change. A status with a lower index does not reflect the change yet.
     pub index: u64,
 }
 
-/// The state of a target according to one snapshot.
+/// The state of the change according to one status snapshot.
 #[derive(Debug, Clone, PartialEq)]
 enum WaitState {
     /// All replicas are running. The notes list old containers that remain on unreachable nodes.
@@ -212,7 +212,7 @@ pub async fn until_running(
             return Err(timed_out(target, deadline, &steps(&last, target)?));
         };
         last = snapshot?;
-        // Without a terminal, pull progress appears in the reminders and in the timeout error.
+        // Poll during an image pull even without a terminal, because the timeout error includes the pull's progress.
         let is_pulling = last.replicas.iter().any(|replica| replica.state() == ReplicaState::Pulling.into());
         if show_job_logs(client, &last, target, &mut logs, progress).await || is_pulling {
             tick = Some(LIVE_REFRESH_INTERVAL);

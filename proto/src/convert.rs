@@ -71,7 +71,7 @@ impl std::fmt::Debug for v1::PurgeLogsRequest {
     }
 }
 
-/// Converts a remark to its wire form.
+/// Converts a remark (a note or a warning) to its wire form.
 pub fn remark_to_wire(severity: v1::remark::Severity, error: jaco_types::UserError) -> v1::Remark {
     v1::Remark {
         severity: severity.into(),

@@ -3,7 +3,8 @@
 use clap::{Arg, Command};
 use jaco_manifest::reading::nearest;
 
-/// A shorter prefix would match options by accident, as `--to` matches `--token`.
+/// The minimum length of a prefix that is completed to an option. A shorter prefix would match options by accident, as
+/// `--to` matches `--token`.
 const MIN_PREFIX_LENGTH: usize = 3;
 
 /// Returns the definition of a command such as `jaco volume move`, including the global options.

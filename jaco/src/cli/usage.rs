@@ -66,8 +66,8 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], current_deployment: 
     explanation.unwrap_or_else(|| parser_text(&error.render().to_string()))
 }
 
-/// Explains what a command without any arguments lacks, given its help: a subcommand, or an option if it has no
-/// subcommands.
+/// Explains what is missing when a command is run without arguments. If its `help` lists subcommands, that is a
+/// subcommand; otherwise an option.
 pub fn missing_input(help: &str) -> String {
     let command = command_of(help.lines().find(|line| line.starts_with("Usage:")).unwrap_or_default());
     if command == "jaco" || help.contains("<COMMAND>") {

@@ -1,4 +1,4 @@
-//! Implements `apply`, which creates the next revision of a deployment from the project files.
+//! Implements `apply`, which creates the next revision of a deployment from `jaco.yaml` and the compose files.
 
 mod older_daemons;
 mod plan;
@@ -131,8 +131,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         builds.run(&client, response.needed_builds.clone(), &mut request, invocation).await?;
     }
     let daemon_remarks = new_remarks(&manifest.remarks, &response)?;
-    // Only the daemon's remarks about the files can repeat those of an earlier apply. The rest describe what this apply
-    // does.
+    // Split the daemon's notes and warnings. Those about the files may repeat an earlier apply's. The rest describe
+    // what this apply does.
     let (file_remarks, action_remarks): (Vec<_>, Vec<_>) =
         daemon_remarks.into_iter().partition(|remark| remark.details.contains_key("feature"));
     print_remarks(invocation, &[unseen_remarks(&file_remarks), action_remarks].concat());
@@ -155,15 +155,15 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         attempt: response.attempt,
         index: response.index,
     };
-    // A failed wait does not undo the change.
+    // Print the result even if the wait fails, because the revision remains applied.
     wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
         Applied::new(response, Some(outcome), manifest.remarks)
     })
     .await
 }
 
-/// Returns the file selection for the preview with this label. If the files do not name the original deployment, fails
-/// with their validation errors.
+/// Returns the file selection for `--preview <label>`. If the files do not name the original deployment, fails with
+/// their validation errors.
 fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) -> Result<Selection, Failure> {
     if let Some(preview_selection) = files.for_preview(label, invocation.environment())? {
         return Ok(preview_selection);
@@ -212,8 +212,8 @@ fn rejection(errors: Vec<UserError>) -> Failure {
     Failure::Errors(errors)
 }
 
-/// Reads the project paths and prints how each will be mounted. Returns the request, and the blobs and builds that it
-/// refers to.
+/// Reads the project paths (bind mount sources with relative paths) and prints how each will be mounted. Returns the
+/// request, and the blobs and builds that it refers to.
 async fn request(
     texts: Texts,
     populated_paths: &BTreeSet<String>,
@@ -227,7 +227,8 @@ async fn request(
     }
     surveyed.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
     for path in &surveyed.missing {
-        // A skipped build step must not replace a site with an empty directory.
+        // Fail if the directory existed at the last apply. Otherwise, skipping the step that generates it, such as a
+        // site build, would replace its content with an empty directory.
         if arguments.files.strict || populated_paths.contains(path) {
             return Err(missing_path_error(path, "; create it (an empty directory is allowed)").into());
         }
@@ -249,7 +250,7 @@ async fn request(
         (false, false) => ComposeData::Unspecified,
     };
     let mut request = ApplyRequest {
-        // `-p` also sets the project name, as in Docker Compose.
+        // As in Docker Compose, `-p` overrides the project name, so do not send the one from the files.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         compose_folders: compose_directories(&texts, invocation.environment()),
         is_compose_project_chosen: !is_second && arguments.files.sets_variable(PROJECT_VARIABLE),

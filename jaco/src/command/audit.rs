@@ -88,8 +88,8 @@ impl Resumable for AuditStream {
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<AuditQueryResponse>, UserError> {
         if self.request.after.is_some() {
-            // A resumed stream continues after the last event. `since_ms` could hide events that occurred while the
-            // daemon was unreachable.
+            // A resumed stream continues after the last event. Clear `since_ms`, which could hide events that occurred
+            // while the daemon was unreachable.
             self.request.since_ms = None;
         }
         client.audit(self.request.clone(), deadline).await

@@ -128,7 +128,7 @@ fn signed(response: &InitResponse) -> IssuedCertificates {
     IssuedCertificates {
         cluster_id: response.cluster_id.clone(),
         cluster_name: response.cluster_name.clone(),
-        // The node certificate is valid for this address.
+        // Use the node's own API address, because its certificate is valid for that address.
         servers: vec![response.grpc_address.clone()],
         ca_certificate: response.ca_certificate.clone(),
         certificate: response.operator_certificate.clone(),

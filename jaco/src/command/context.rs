@@ -1,4 +1,5 @@
-//! Implements `context`, which lists, selects and imports the contexts in the clusters file.
+//! Implements `context`, which lists, selects and imports the contexts (saved cluster connections) in the clusters
+//! file, `clusters.yaml`.
 
 use std::path::{Path, PathBuf};
 

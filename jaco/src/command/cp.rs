@@ -142,7 +142,8 @@ fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
     archive.finish()
 }
 
-/// Moves the copy into place. Symlinks are never followed, so a container cannot redirect the writes.
+/// Moves the copied files from the staging directory to the destination. Symlinks are never followed, so a container
+/// cannot redirect the writes.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
     let is_real_directory = |path: &Path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
     if is_real_directory(from) && is_real_directory(to) {

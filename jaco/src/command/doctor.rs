@@ -38,7 +38,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if report.healthy { Ok(()) } else { Err(Failure::Code(EXIT_CODE_MISSING)) }
 }
 
-/// Requests a mesh connectivity test from the local daemon.
+/// Requests a connectivity test of the WireGuard mesh from the local daemon.
 async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, UserError> {
     let unreachable = |_| {
         UserError::new(

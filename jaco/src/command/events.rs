@@ -70,7 +70,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         };
         match log.new_events(&snapshot?.replicas, Deadline::after(REQUEST_TIMEOUT)).await {
             Ok(events) => events.iter().try_for_each(|event| printer.item(event))?,
-            // The status stream waits until the daemon is reachable again, and the missed events are read then.
+            // Ignore the error. The status stream waits until the daemon is reachable again, and the missed events are
+            // read then.
             Err(error) if is_transient(&error) => {}
             Err(error) => return Err(error.into()),
         }
@@ -142,7 +143,8 @@ impl<'a> EventReader<'a> {
     fn matches_target(&self, event: &AuditEvent) -> bool {
         let StatusRequest { deployment, service } = &self.target;
         let matches_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
-        // An abort names the service that caused it, but rolls back all services.
+        // A `rollout_aborted` event names the service that caused it, but applies to all services, because all are
+        // rolled back.
         let is_abort = event.r#type == "rollout_aborted";
         let matches_service = service.is_empty() || event.payload.get("service").is_none_or(|name| name == service);
         matches_deployment && (is_abort || matches_service)

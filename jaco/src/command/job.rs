@@ -116,7 +116,7 @@ async fn start(
     Ok(())
 }
 
-/// Requests the whole deployment, because the job may belong to an aborted revision.
+/// Requests the status of the whole deployment, because the job may belong to an aborted revision.
 fn job_request(job: &ServiceReference) -> StatusRequest {
     StatusRequest { deployment: job.deployment.clone(), service: String::new() }
 }

@@ -94,7 +94,7 @@ impl Source {
 
 #[derive(Debug, Clone, Copy)]
 enum Since {
-    /// Measured on the daemon's clock.
+    /// An age, measured on the daemon's clock.
     Age(Duration),
     /// Milliseconds since the Unix epoch.
     Time(u64),

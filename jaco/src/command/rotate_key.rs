@@ -1,4 +1,5 @@
-//! Implements `cluster rotate-key`, which re-encrypts all cluster secrets with a new data key.
+//! Implements `cluster rotate-key`, which re-encrypts all cluster secrets with a new data key (the key that encrypts
+//! secrets in the cluster state).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Implements `ui`, which opens the dashboard by proxying a local port to a node with the context's credentials.
+//! Implements `ui`, which opens the dashboard by proxying a local port to a node with the user's CLI credentials.
 
 mod browser;
 mod domain;

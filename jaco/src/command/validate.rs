@@ -74,8 +74,8 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let read = if only_compose { read_compose } else { read };
     let mut manifest = read(&files, invocation.environment());
     if !manifest.errors.is_empty() && !manifest.is_mode_explicit && files.reading.is_none() {
-        // These files may be valid in the earlier parsing mode, and only the cluster records which mode a deployment
-        // uses.
+        // Try again in the parsing mode of earlier JACO releases (`--reading earlier`). The files may be valid in that
+        // mode, and only the cluster records which mode a deployment uses.
         files.reading = Some(jaco_manifest::ParsingMode::Earlier);
         let mut earlier = read(&files, invocation.environment());
         if earlier.errors.is_empty() {

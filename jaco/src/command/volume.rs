@@ -83,7 +83,7 @@ pub enum Command {
     Prune(prune::Arguments),
 }
 
-/// Returns the copy that a command refers to, and prints any warnings about it.
+/// Returns the copy (the volume on one node) that a command refers to, and prints any warnings about it.
 fn find_copy<'a>(
     selector: &VolumeSelector,
     listing: &'a ListVolumesResponse,

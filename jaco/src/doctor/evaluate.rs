@@ -10,7 +10,7 @@ use super::facts::{
 use super::report::{Check, Severity};
 use super::{installation, pool};
 
-/// The oldest Docker Engine API version that the runtime supports (Docker 20.10).
+/// The oldest Docker Engine API version that jacod supports (Docker 20.10).
 const MIN_API_VERSION: (u32, u32) = (1, 41);
 
 /// Every change waits for one fsync of the Raft log. Users notice the delay if the median exceeds this.
@@ -186,7 +186,8 @@ fn port(port: &Port, config: &Config) -> Check {
     let fix = format!("stop the process that uses the port, or set {key} in {} ({purpose})", config.path.display());
     match &port.user {
         PortUser::Free => ok(&name, "free"),
-        // systemd also holds the daemon's sockets, so that connections are not refused while the daemon restarts.
+        // The list may include systemd next to jacod. systemd also holds the daemon's sockets, so that connections are
+        // not refused while the daemon restarts.
         PortUser::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),
         PortUser::Processes(names) if names.iter().all(|name| name == "systemd") => failed(
             &name,
@@ -280,7 +281,7 @@ fn tun(present: bool) -> Check {
     failed(
         name,
         Severity::Warning,
-        "/dev/net/tun is missing; the mesh requires it if the kernel has no WireGuard support",
+        "/dev/net/tun is missing; WireGuard between nodes requires it if the kernel has no WireGuard support",
         "modprobe tun",
     )
 }

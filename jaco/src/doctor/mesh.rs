@@ -24,7 +24,8 @@ pub fn mesh_checks(response: Result<CheckMeshResponse, UserError>, has_device: b
             return vec![check("mesh", Severity::Warning, "not tested: jacod is not responding", Some(fix))];
         }
     };
-    // An unconfirmed node has not started to set up its network, so the other checks would be misleading.
+    // A node is unconfirmed if it has a new address and no other node responds, so it might be a clone. It has not
+    // started to set up its network, so skip the other checks, which would be misleading.
     if let Some(reason) = response.problems.get("unconfirmed") {
         return vec![check("unconfirmed", Severity::Missing, "see below", Some(reason.clone()))];
     }
@@ -57,8 +58,8 @@ fn path(path: &MeshPath) -> Check {
             check(&name, Severity::Ok, format!("encrypted, {millis:.1} ms, MTU {mtu}{speed}"), None)
         }
         None if path.endpoint.is_empty() => {
-            let fix = "the mesh starts when all nodes run a version that supports it; see `jaco node list`";
-            check(&name, Severity::Warning, "not in the mesh yet", Some(fix.to_owned()))
+            let fix = "the WireGuard mesh starts when all nodes run a version that supports it; see `jaco node list`";
+            check(&name, Severity::Warning, "not in the WireGuard mesh yet", Some(fix.to_owned()))
         }
         None => {
             let fix = format!(

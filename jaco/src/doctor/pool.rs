@@ -56,7 +56,7 @@ fn overlap(left: Ipv4Net, right: Ipv4Net) -> bool {
     left.contains(&right.network()) || right.contains(&left.network())
 }
 
-/// Returns a /16 network that is unused on this host. 10.243 is reserved for the mesh.
+/// Returns a /16 network that is unused on this host. 10.243 is reserved for the WireGuard mesh.
 fn free_pool(used: &[UsedNetwork]) -> Option<Ipv4Net> {
     let candidates = (244..=255).chain(128..=242).map(|second| [10, second]);
     let candidates = candidates.chain((16..=31).rev().map(|second| [172, second]));

@@ -25,7 +25,7 @@ use crate::terminal::write_stderr_verbatim;
 use crate::text::{keep_only_colors, one_line};
 
 const CHUNK_BYTES: usize = 256 * 1024;
-/// This many entries fit in one message, even with the longest paths and link targets.
+/// The number of build context entries per message. This many always fit, even with the longest paths and link targets.
 const LISTING_BATCH_SIZE: usize = 100;
 /// Timeout for starting a build. The node limits the duration of the build itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,7 +102,8 @@ impl Builds {
         }
     }
 
-    /// Runs the builds of the plan and adds their tickets to the request. A dry run only lists them.
+    /// Runs the builds of the plan and adds their tickets (opaque references to the built images) to the request. A dry
+    /// run only lists them.
     pub async fn run(
         &self,
         client: &Client,
@@ -118,7 +119,7 @@ impl Builds {
                 "{service} keeps its current image; pass `--build` to fetch its remote build context again"
             ));
         }
-        // Keyed by fingerprint.
+        // Keyed by fingerprint, the hash of a build's inputs.
         let mut finished = BTreeMap::new();
         for needed in builds {
             let names = one_line(&needed.services.join(", "));
@@ -137,8 +138,8 @@ impl Builds {
         Ok(())
     }
 
-    /// Returns the `(service, base)` pairs in which this apply builds the service but not its base, which is built only
-    /// on request.
+    /// Returns the `(service, base)` pairs in which this apply builds the service but not the service that provides its
+    /// base image, which is built only with `--build`.
     fn bases_not_built(&self) -> BTreeSet<(&str, &str)> {
         let mut pairs = BTreeSet::new();
         for (service, files) in &self.contexts {
@@ -196,7 +197,8 @@ impl Builds {
             let bases = needed.bases.iter().map(|(name, fingerprint)| Some((name.clone(), tag(fingerprint)?)));
             let bases: BTreeMap<_, _> = bases.collect::<Option<_>>().ok_or_else(unknown)?;
             let (mut build, files, mut pull) = ((**build).clone(), files.clone(), request.pull);
-            // With `--pull`, Docker would try to pull those local tags from a registry too.
+            // Ignore `--pull` for a build with locally built base images. Docker would try to pull their local tags
+            // from a registry too.
             if !bases.is_empty() && (pull || build.pull) {
                 invocation.warn(&format!(
                     "{names} uses a locally built image, so its other base images are not pulled again"

@@ -36,7 +36,7 @@ pub struct Choice {
     pub populated_paths: BTreeSet<String>,
 }
 
-/// Identifies a note by its feature and field.
+/// Identifies a note by its `feature` detail and the path of its field.
 type NoteKey = (Option<String>, Option<String>);
 
 fn request_texts(manifest: &Manifest) -> Option<(&str, &str)> {
@@ -79,7 +79,7 @@ impl Candidates {
         let is_denied = |error: &UserError| error.code == ErrorCode::PermissionDenied;
         match (active(Some(&self.primary)).await, active(self.earlier.as_ref()).await) {
             (Ok(None), Err(error)) if is_denied(&error) => Err(self.earlier_name_denied_error()),
-            // The apply itself reports why a token may not create a deployment.
+            // Ignore `permission_denied` here. The apply itself reports why a token may not create a deployment.
             (primary, earlier) => {
                 let ignore_denied = |found: Result<_, UserError>| match found {
                     Err(error) if is_denied(&error) => Ok(None),
@@ -90,8 +90,8 @@ impl Candidates {
         }
     }
 
-    /// Returns the error for a token that cannot access the deployment name from the earlier parsing mode. If that
-    /// deployment exists, a new one would start without its data.
+    /// Returns the error for a token that cannot access the deployment under the name that the earlier parsing mode
+    /// gives it. If that deployment exists, a new one would start without its data.
     fn earlier_name_denied_error(&self) -> UserError {
         let name =
             |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();
@@ -104,8 +104,8 @@ impl Candidates {
         UserError::new(ErrorCode::PermissionDenied, text).with("deployment", earlier)
     }
 
-    /// Keeps the earlier parsing mode for a deployment that uses it. For any other deployment, adds the parsing mode
-    /// marker to the compose text.
+    /// Keeps the earlier parsing mode for a deployment that uses it. For any other deployment, adds a marker to the
+    /// compose text that records the `compose` parsing mode.
     pub fn choose(self, [active, active_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
         let mode_of = |active: &Option<GetDeploymentResponse>| {
             active.as_ref().map(|active| ParsingMode::of_text(&active.compose_yaml))
@@ -121,7 +121,7 @@ impl Candidates {
                 populated_paths: populated_paths_of(active_earlier.as_ref()),
             };
         }
-        // Leave the text of an earlier-mode deployment unchanged as long as both modes agree.
+        // Add no marker for a deployment that uses the earlier mode, as long as both modes give the same result.
         let is_chosen = manifest.is_mode_explicit;
         if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.parsing_mode == ParsingMode::Compose)
             && (differs || is_chosen || mode_of(&active) != Some(ParsingMode::Earlier))
@@ -170,7 +170,7 @@ impl Choice {
                 None if remark.details.contains_key("variable") => {
                     seen.iter().any(|(feature, _)| feature.as_deref() == Some("environment.unset"))
                 }
-                // This note lists the files that are read.
+                // A note without details, or an informational one, says which files are read.
                 None => remark.details.is_empty() || remark.details.contains_key("informs"),
             }
         };

@@ -17,7 +17,8 @@ use crate::view::remark::Remark;
 /// The result of reading the files.
 #[derive(Default)]
 pub struct Manifest {
-    /// Whether a flag or a key selected the parsing mode explicitly.
+    /// Whether `--reading` or a key in the files selected the parsing mode: Docker Compose's rules, or those of earlier
+    /// JACO releases.
     pub is_mode_explicit: bool,
     /// The deployment name, if known. It can be set even if there are errors.
     pub name: Option<String>,
@@ -83,7 +84,8 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
     let prefers_shell = selection.shell_variables || is_enabled_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection, environment);
     if prefers_shell && !manifest.ignored_shell_variables.is_empty() {
-        // The values may change the deployment name, and may cause the files to reference more variables.
+        // Read the files again with the shell's values. They may change the deployment name, and may cause the files to
+        // reference more variables.
         return read(&selection.with_shell_values(&manifest.ignored_shell_variables, environment), environment);
     }
     (manifest.is_mode_explicit, manifest.name) = (selection.reading.is_some(), project.request.project_name);

@@ -1,4 +1,5 @@
-//! Scans the project's paths according to the command-line flags, and converts the results to API messages and text.
+//! Scans the project's paths (bind mount sources with relative paths) according to the command-line flags, and converts
+//! the results to API messages and text.
 
 use clap::{Args, ValueHint};
 use jaco_project::{Choices, LocalMounts, PlanEntry, ProjectScan, Representation, ScannedPath};

@@ -109,8 +109,8 @@ impl Selection {
     ///
     /// Fails with the errors of [`find`], or with `validation_failed` for an invalid label.
     pub fn for_preview(&self, label: &str, environment: Environment<'_>) -> Result<Option<Selection>, UserError> {
-        // The original's name may come from a variable. Files that are invalid for the original may still be valid for
-        // a preview.
+        // First read the files as the original deployment, whose name may come from a variable. If that gives no name,
+        // read them as a preview: files that are invalid for the original may still be valid for a preview.
         let mut as_preview = self.as_preview();
         let mut name = find(self, environment)?.request.project_name;
         if name.is_none() {

@@ -26,7 +26,7 @@ pub(super) fn ignored_variables(
     let secrets = checked.resolution.spec.iter().flat_map(|spec| spec.secrets.values());
     let in_secrets = secrets
         .filter_map(|secret| if let SecretSource::Environment(name) = &secret.source { Some(name) } else { None });
-    // These variables have special meanings.
+    // Skip `PWD` and Docker Compose's own variables, which have special meanings.
     let is_ordinary = |name: &&String| *name != "PWD" && !COMPOSE_VARIABLES.contains(&name.as_str());
     let used = in_files.chain(in_secrets).chain(missing_variables(checked)).filter(is_ordinary);
     let file_value = |name: &str| checked.project.as_ref()?.variables.get(name);

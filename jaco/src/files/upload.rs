@@ -1,4 +1,4 @@
-//! Uploads the project blobs that the cluster does not have yet.
+//! Uploads the blobs (content-addressed archives of project files) that the cluster does not have yet.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Lists the keys of `jaco.yaml` and the values that each takes, by trying them on the reader.
+//! Lists the keys of `jaco.yaml` and the values that each accepts, by feeding candidates to the parser.
 //!
-//! The file has no schema: each key's reader decides on its type. Every word in the source of `jaco-manifest` is tried
-//! as a key of every mapping, and every sample as the value of every key.
+//! The file has no schema: the code that parses a key determines its type. So every word among the string literals of
+//! `jaco-manifest` is tried as a key of every mapping, and every entry of `SAMPLES` as the value of every key.
 
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Diagnostic, Diagnostics, Severity};
@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use super::record::Interface;
 use super::source::Source;
 
-/// Steps of a path, beside the keys: an item of a list, and a key that the user chooses.
+/// Path segments other than literal keys: a list item, and a user-defined key.
 const ITEM: &str = "[]";
 const ANY_KEY: &str = "*";
 
 const NONSENSE: &str = "No name!";
 
-/// A key that takes one of these takes many of the other samples by chance, so they are not recorded for it.
+/// A key that accepts one of these also accepts many of the other samples by coincidence. Those other samples are not
+/// recorded for it.
 const WIDE_SAMPLES: [(&str, &str); 2] = [("any text", NONSENSE), ("a name", "web")];
 
 const SAMPLES: [(&str, &str); 15] = [
@@ -37,7 +38,7 @@ const SAMPLES: [(&str, &str); 15] = [
     ("a user with a bcrypt hash", "ann:$2y$05$aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"),
 ];
 
-/// The smallest valid mapping at a path.
+/// Returns the smallest valid mapping at a path.
 fn smallest(path: &[&str]) -> Value {
     match path {
         [] => json!({"deployment": "shop"}),
@@ -55,7 +56,7 @@ fn smallest(path: &[&str]) -> Value {
     }
 }
 
-/// The smallest file that has this value at the path.
+/// Returns the smallest file that has this value at the path.
 fn file_with(path: &[&str], value: Value) -> Value {
     let Some((step, outer)) = path.split_last() else { return value };
     if *step == ITEM {
@@ -63,11 +64,11 @@ fn file_with(path: &[&str], value: Value) -> Value {
     }
     let mut mapping = smallest(outer);
     if path == ["jobs", ITEM, "time_zone"] {
-        // The key is read only together with a schedule.
+        // `time_zone` is parsed only if the job has a `schedule`.
         mapping["schedule"] = "0 3 * * *".into();
     }
     if path == ["services", ITEM, "probe", "tcp"] {
-        // It stands in the place of `http`.
+        // `tcp` is an alternative to `http`, so drop `http`.
         mapping = json!({});
     }
     mapping[if *step == ANY_KEY { "name" } else { *step }] = value;
@@ -81,7 +82,8 @@ fn errors(file: &Value) -> Vec<Diagnostic> {
     diagnostics.into_vec().into_iter().filter(|diagnostic| diagnostic.severity == Severity::Error).collect()
 }
 
-/// The messages about the last key of the path. Those about the mapping around it concern combinations of keys.
+/// Returns the error messages about the last key of the path. Errors about the enclosing mapping are skipped, because
+/// they concern combinations of keys.
 fn objections(path: &[&str], value: Value) -> Vec<String> {
     let keys = path.iter().rposition(|step| ![ITEM, ANY_KEY].contains(step)).map_or(0, |last| last + 1);
     let field = written(&path[..keys]).replace(ITEM, "[0]").replace(ANY_KEY, "name");
@@ -98,7 +100,7 @@ fn is_unknown(path: &[&str]) -> bool {
     objections(path, NONSENSE.into()).iter().any(|message| message.starts_with("unknown key"))
 }
 
-/// `.routes[].port`
+/// Formats a path, such as `.routes[].port`.
 fn written(path: &[&str]) -> String {
     format!(".{}", path.join(".").replace(".[]", "[]"))
 }
@@ -136,7 +138,8 @@ fn add_mapping(interface: &mut Interface, path: &[&str], words: &[&str]) {
         if !is_unknown(&path) {
             let name = written(&path);
             interface.offer(&name, "key");
-            // These go to the template's service, so the reader of compose files checks their values.
+            // Skip these keys. They are copied to the template's service, so the compose file parser checks their
+            // values.
             if let ["sandboxes", "templates", _, "image" | "build" | "command" | "environment" | "constraints"] =
                 path[..]
             {
@@ -174,7 +177,7 @@ fn add_scalars(interface: &mut Interface, path: &[&str]) {
         }
         is_wide |= WIDE_SAMPLES.contains(&(kind, sample));
     }
-    // The reader names the words of a closed set when it refuses another one.
+    // For a key with a fixed set of values, the parser's error for an invalid value lists the valid ones.
     for message in objections(path, NONSENSE.into()) {
         let Some((words, _)) = message.strip_prefix("must be one of ").and_then(|rest| rest.split_once(", not "))
         else {

@@ -1,4 +1,5 @@
-//! Lists the JSON keys that each command prints and the keys of the client's files, and finds output that is left out.
+//! Lists the JSON keys that each command prints and the keys of the client's files. Also finds JSON output that these
+//! lists would miss.
 //!
 //! `tests/released/outputs.txt` names the type that each command prints. The keys come from the types.
 
@@ -18,13 +19,13 @@ const TABLE: &str = "tests/released/outputs.txt";
 const FILES: [(&str, &str); 3] =
     [("clusters file", "Clusters"), ("context file", "ContextFile"), ("index of a backup", "set::Index")];
 
-/// These views print the keys of a struct of `view::facts`, which the table names in their place.
+/// These views serialize as the `view::facts` struct that they wrap, so `outputs.txt` names that struct instead.
 const WRAPPERS: [&str; 2] = ["Sentence", "Listing"];
 
-/// The content of the archive of `jaco debug` is for people, and may change.
+/// The archive that `jaco debug` writes is exempt: it is meant for people, and its format may change.
 const DEBUG_ARCHIVE: &str = "jaco/src/command/debug.rs";
 
-/// Each output's name, with its type if it has JSON.
+/// Parses `outputs.txt`: each output's name, and its Rust type if it has a JSON form.
 fn table() -> Vec<(String, Option<String>)> {
     let text = std::fs::read_to_string(in_repository(TABLE)).unwrap();
     let row = |line: &str| {
@@ -60,7 +61,7 @@ pub fn files(source: &Source) -> Interface {
     file_keys(source).interface
 }
 
-/// The commands, types and files whose JSON the record would miss, each with advice.
+/// Returns the commands, types and files whose JSON the recorded interface would miss, each with advice.
 pub fn gaps(source: &Source, program: &Command) -> Vec<String> {
     let mut gaps = Vec::new();
     let mut listed = BTreeSet::new();
@@ -89,7 +90,8 @@ pub fn gaps(source: &Source, program: &Command) -> Vec<String> {
     gaps
 }
 
-/// A command that was renamed keeps its line under the old name, which is then an alias.
+/// Resolves aliases in a command path. A renamed command keeps its line in `outputs.txt` under the old name, which is
+/// then an alias.
 fn main_spelling<'a>(program: &Command, words: impl Iterator<Item = &'a str>) -> Option<String> {
     let (mut command, mut names) = (program, vec![program.get_name()]);
     for word in words {
@@ -99,7 +101,7 @@ fn main_spelling<'a>(program: &Command, words: impl Iterator<Item = &'a str>) ->
     Some(names.join(" "))
 }
 
-/// This command and those below it, without the mere groups.
+/// Returns this command and all its subcommands, except those that require a subcommand.
 fn runnable(command: &Command, words: &str) -> Vec<String> {
     let below = command.get_subcommands().flat_map(|next| runnable(next, &format!("{words} {}", next.get_name())));
     below.chain((!command.is_subcommand_required_set()).then(|| words.to_owned())).collect()

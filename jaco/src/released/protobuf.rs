@@ -1,7 +1,7 @@
 //! Lists the services, calls, messages, fields and enum values of the `.proto` files.
 //!
-//! It reads the statements itself, as the protobuf compiler would have to be compiled a second time for a test. A
-//! statement that it does not know fails the test.
+//! It has its own parser, because using the protobuf compiler in a test would mean building that compiler a second
+//! time. An unknown statement fails the test.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,7 @@ pub fn interface() -> Interface {
 #[derive(Default)]
 struct Reader {
     interface: Interface,
-    /// The paths of the calls: `/jaco.v1.Cluster/Status`.
+    /// The RPC paths, such as `/jaco.v1.Cluster/Status`.
     calls: BTreeSet<String>,
     package: String,
     /// The keyword and name of each block that is open.

@@ -1,7 +1,7 @@
-//! Lists the keys that serde derives from a type, with the paths of `jq`; `*` stands for any key of a map.
+//! Lists the keys that serde derives from a type, as `jq` paths. `*` stands for any key of a map.
 //!
-//! It works on the definition and not on a sample, so it misses no optional key and no item of an empty list. A type or
-//! an attribute of serde that it does not know fails the test.
+//! It reads the type's definition rather than a sample value, so it also finds optional keys and the keys of list
+//! items. An unknown type or serde attribute fails the test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,13 +30,13 @@ const KNOWN_ATTRIBUTES: [&str; 11] = [
 /// Whether JACO writes the values or reads them.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Direction {
-    /// A key that was always there must not become optional.
+    /// JACO writes the values, so a key that was always present must not become optional.
     Written,
-    /// A key that was optional must not become required.
+    /// JACO reads the values, so a key that was optional must not become required.
     Read,
 }
 
-/// The place of a value in a document.
+/// The location of a value in a document (a command's output, or a file).
 #[derive(Clone)]
 struct Place {
     /// The document's name and the path: `status .routes[].domain`.
@@ -69,12 +69,12 @@ impl<'a> Keys<'a> {
         Keys { interface: Interface::default(), reached: BTreeSet::new(), source, direction }
     }
 
-    /// Adds a document that is one value of the type, which is written as `Status` or `route::List`.
+    /// Adds the keys of a document whose root has the Rust type `type_name`, such as `Status` or `route::List`.
     pub fn add(&mut self, document: &str, type_name: &str) {
         self.add_value(Place::new(format!("{document} .")), &syn::parse_str(type_name).unwrap(), Path::new(document));
     }
 
-    /// `file` is where the type is written.
+    /// `file` is the source file that mentions the type.
     fn add_value(&mut self, place: Place, value: &Type, file: &Path) {
         let (name, arguments) = name_and_arguments(value);
         match (name.as_str(), arguments.as_slice()) {
@@ -88,7 +88,7 @@ impl<'a> Keys<'a> {
                 self.add_value(place.key("*"), item, file);
             }
             ("Amounts", []) => {
-                // The alias is in another crate; this line compiles only while it means this type.
+                // The alias is in another crate; this line stops compiling if its definition changes.
                 let _: BTreeMap<String, u64> = jaco_types::Amounts::new();
                 self.add_value(place, &syn::parse_str("BTreeMap<String, u64>").unwrap(), file);
             }
@@ -137,7 +137,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// With `all_optional` the struct is flattened from an `Option`.
+    /// Adds a struct's fields. `all_optional` is set if the struct is flattened from an `Option`.
     fn add_fields(&mut self, object: &Place, definition: &Definition, all_optional: bool) {
         let Data::Struct(data) = &definition.data else { panic!("{} is no struct", definition.name) };
         let has_defaults = serde_options(&definition.attributes).contains_key("default");
@@ -149,7 +149,7 @@ impl<'a> Keys<'a> {
             let (type_name, arguments) = name_and_arguments(&field.ty);
             let is_option = type_name == "Option";
             if options.contains_key("flatten") {
-                // A type parameter stands for another document, which has its own lines.
+                // Skip a type parameter. It stands for another document, whose keys are recorded separately.
                 if !definition.generics.type_params().any(|parameter| parameter.ident == type_name) {
                     let inner = self.definition(if is_option { arguments[0] } else { &field.ty }, &definition.file);
                     self.add_fields(object, inner, all_optional || is_option);
@@ -168,7 +168,7 @@ impl<'a> Keys<'a> {
                     self.add_value(object.key(alias), &field.ty, &definition.file);
                 }
             }
-            // Such a key is left out in place of `null`.
+            // serde omits such a key instead of writing `null`.
             let value = if is_option && is_skipped { arguments[0] } else { &field.ty };
             self.add_value(place, value, &definition.file);
         }
@@ -189,7 +189,8 @@ impl<'a> Keys<'a> {
             format!("{kind}{}{}", if null { " or null" } else { "" }, if absent { " or absent" } else { "" })
         };
         self.interface.offer(&place.subject, &fact(place.may_be_null, place.may_be_absent));
-        // A program that copes with a missing value also copes with one that is always there.
+        // Also satisfy the weaker guarantees: a program that handles a null or absent value also handles one that is
+        // always present.
         for (null, absent) in [(true, place.may_be_absent), (place.may_be_null, true), (true, true)] {
             self.interface.imply(&place.subject, &fact(null, absent));
         }
@@ -206,7 +207,7 @@ pub fn scalar(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The list of the values of an enum of `jaco_types`.
+/// Returns all values of the `jaco_types` enum with this name.
 pub fn shared_words(name: &str) -> Option<Value> {
     match name {
         "DeploymentStatus" => Some(json!(DeploymentStatus::ALL)),
@@ -232,7 +233,7 @@ pub fn words(data: &DataEnum, in_snake_case: bool) -> Vec<Value> {
     data.variants.iter().map(word).collect()
 }
 
-/// The content of `#[serde(…)]` by name; an option without a value has the empty text.
+/// Returns the options in `#[serde(…)]`, by name. An option without a value maps to an empty string.
 pub fn serde_options(attributes: &[Attribute]) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
     for list in lists(attributes, "serde") {
@@ -263,7 +264,7 @@ pub fn path_of(value: &Type) -> &syn::Path {
     }
 }
 
-/// `Vec` and `[String]` for `&Vec<String>`.
+/// Splits a type into its name and its type arguments: `&Vec<String>` gives `Vec` and `[String]`.
 pub fn name_and_arguments(value: &Type) -> (String, Vec<&Type>) {
     let last = path_of(value).segments.last().unwrap();
     let mut arguments = Vec::new();

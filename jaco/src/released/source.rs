@@ -17,13 +17,13 @@ pub struct Definition {
     pub data: Data,
 }
 
-/// A module with all modules below it.
+/// A module and all its submodules.
 #[derive(Default)]
 pub struct Source {
     pub definitions: Vec<Definition>,
     /// The string literals outside of macros and attributes.
     pub texts: BTreeSet<String>,
-    /// The files that make JSON without a derived type: by `json!({…})`, or by their own `impl Serialize`.
+    /// The files that produce JSON without a derived type: with `json!({…})`, or with a manual `impl Serialize`.
     pub untyped: BTreeSet<PathBuf>,
     /// The full path of each name that a file imports.
     imports: BTreeMap<(PathBuf, String), Vec<String>>,
@@ -32,7 +32,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// `root` is the module's file, from the root of the repository.
+    /// Reads a module. `root` is the path of its file, relative to the repository root.
     pub fn read(root: &str) -> Source {
         Source::default().and(root)
     }
@@ -43,7 +43,7 @@ impl Source {
         self
     }
 
-    /// The type that a path such as `route::List` means in `file`; `None` for a type of another crate.
+    /// Resolves a path such as `route::List`, as used in `file`. Returns `None` for a type of another crate.
     pub fn find(&self, path: &syn::Path, file: &Path) -> Option<&Definition> {
         let mut words: Vec<String> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
         if let [name] = words.as_slice() {
@@ -153,6 +153,6 @@ impl Visit<'_> for Source {
         self.texts.insert(text.value());
     }
 
-    // Comments are attributes with a string literal, and must not count as texts.
+    // Skips attributes. Doc comments are attributes with a string literal, and must not end up in `texts`.
     fn visit_attribute(&mut self, _attribute: &Attribute) {}
 }

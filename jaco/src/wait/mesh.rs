@@ -1,4 +1,4 @@
-//! Waits until a newly joined node can reach the other nodes through the mesh.
+//! Waits until a newly joined node can reach the other nodes through the WireGuard mesh.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ fn in_state(status: &StatusResponse, state: RolloutState) -> impl Iterator<Item 
     status.rollouts.iter().filter(move |rollout| rollout.state == state.as_str())
 }
 
-/// Returns whether a replica failed. A rollout's details describe its failed replica.
+/// Returns whether a replica of the rollout failed. In that case, the rollout's `details` describe that replica.
 fn has_failure(rollout: &Rollout) -> bool {
     !rollout.details.is_empty()
 }

@@ -41,7 +41,7 @@ pub(super) async fn until_each_starts(
         progress.update(&working);
         steps = match deadline.limit(dry_run(&create_sandbox, target, template)).await {
             Some(Ok(())) => with_step("ready", StepState::Done),
-            // A viewer may wait for a rollout, but may not start anything.
+            // Skip the check for a caller with the viewer role, who may wait for a rollout but not start a sandbox.
             Some(Err(error)) if error.code == ErrorCode::PermissionDenied => {
                 with_step("not checked: requires the deployer role", StepState::Done)
             }

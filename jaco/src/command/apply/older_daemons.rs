@@ -33,7 +33,8 @@ pub(super) fn check(
 const BUILD: &str = "`build`";
 
 fn missing_feature(request: &ApplyRequest, response: &ApplyResponse) -> Option<&'static str> {
-    // An older daemon would create a regular deployment, with the original's secrets and named volumes.
+    // An older daemon would create a regular deployment, with the original deployment's secrets and named volumes,
+    // instead of a preview.
     if request.is_preview && response.preview.is_none() {
         return Some("--preview");
     }

@@ -16,7 +16,8 @@ use crate::view::repository::Report;
 /// Selects the progress reports to show on the single progress line.
 #[derive(Default)]
 struct ProgressLine {
-    /// The latest activity that each subject reported.
+    /// The latest activity of each subject. A subject names what the operation is working on, such as `cluster state`
+    /// or `repository`.
     activities: BTreeMap<String, String>,
     /// The subject currently shown.
     subject: String,

@@ -1,4 +1,5 @@
-//! Writes the images of a backup set. A layer shared by several images is stored once.
+//! Writes the images of a backup set (the directory that `backup export --dir` creates). A layer shared by several
+//! images is stored once.
 
 use std::io::Write;
 use std::path::Path;

@@ -52,7 +52,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let texts = [&arguments.name, &arguments.node, &arguments.second, &arguments.to];
-    // An empty variable in a script must not turn `--as` into a restore in place.
+    // Reject empty values. An unset variable in a script must not turn `--as` into a restore over the original data.
     if texts.iter().any(|text| text.as_deref() == Some("")) {
         let text = "the deployment or volume name, --node, --as and --to must not be empty";
         return Err(UserError::new(ErrorCode::Usage, text).into());

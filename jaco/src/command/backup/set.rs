@@ -197,7 +197,8 @@ async fn add_volumes(
             Ok(saved) => index.volumes.extend(saved),
             Err(error) => {
                 let names = group.iter().map(|volume| format!("{} on {}", name(volume), volume.host));
-                // A freeze error includes a long hint that is the same for every group, so report it once.
+                // With `--freeze`, an error includes a long hint that is the same for every group of volumes, so report
+                // it once.
                 if freeze_limit.is_some() {
                     failed_by_reason.entry(error.message).or_default().extend(names);
                 } else {
@@ -210,8 +211,8 @@ async fn add_volumes(
     Ok(())
 }
 
-/// Fails if the node's data is outdated. New sets with that data would rotate out the sets with newer data, which the
-/// operator has yet to restore.
+/// Fails if the node's data is outdated, because the node was restored from a snapshot. New sets with that data would
+/// rotate out the sets with newer data, which the operator has yet to restore.
 async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) -> Result<(), UserError> {
     let nodes = client.cluster_status(ClusterStatusRequest {}, deadline).await?.nodes;
     let Some(node) = nodes.iter().find(|node| node.hostname == volume.host) else { return Ok(()) };
@@ -242,7 +243,7 @@ async fn save(
     freeze_limit: Option<Duration>,
     invocation: &Invocation<'_>,
 ) -> Result<Vec<SavedVolume>, UserError> {
-    // The names come from another node, so prevent path traversal.
+    // The names come from another node, so replace slashes to prevent path traversal.
     let file_of = |volume: &Volume| format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
     let paths = Vec::from_iter(volumes.iter().map(|volume| set.join(file_of(volume))));
     if let Some(first) = volumes.first() {

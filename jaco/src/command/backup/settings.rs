@@ -88,7 +88,7 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let Arguments { every, at, cron, .. } = arguments;
     let schedule = |cron: &str| BackupSchedule { cron: cron.to_owned(), time_zone: arguments.time_zone.clone() };
     let cron_expression = [every, at, cron].into_iter().find_map(Option::as_deref);
-    // An empty variable in a script must not disable backups.
+    // Reject empty values. An unset variable in a script must not disable backups.
     if cron_expression
         .into_iter()
         .chain(arguments.verify.as_deref())

@@ -6,7 +6,7 @@ use std::path::Path;
 
 const MAX_BYTES: u64 = 4 << 30;
 
-/// Extracts the archive into `dir`. Only `copy` is used afterward.
+/// Extracts the archive into `dir`. The caller then uses only `copy`, the path of the requested file or directory.
 pub(super) fn unpack(archive: &mut dyn Read, dir: &Path, copy: &Path) -> io::Result<()> {
     let mut bounded = archive.take(MAX_BYTES);
     let unpacked = tar::Archive::new(&mut bounded).unpack(dir);

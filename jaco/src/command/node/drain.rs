@@ -19,7 +19,7 @@ fn used_copies<'a>(listing: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a 
     copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && is_used(copy)).collect()
 }
 
-/// Returns the copies in `used` that no service uses in the later listing.
+/// Returns the volumes and host paths in `used` that no service uses in the later listing.
 fn abandoned_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
     used.iter().copied().filter(|copy| {
         let mut unused = after.volumes.iter().filter(|later| later.services.is_empty());

@@ -21,7 +21,7 @@ pub(super) async fn run(
     let hostname = client.node_remove(request, deadline).await?.hostname;
     let (removed, remaining): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
     if let [removed] = removed.as_slice() {
-        // Do this before waiting, because the wait may fail if this client is connected to the removed node.
+        // Update the context before waiting, because the wait may fail if this client is connected to the removed node.
         invocation.replace_node_in_context(
             &removed.grpc_address,
             remaining.into_iter().map(|node| node.grpc_address).collect(),

@@ -67,8 +67,8 @@ pub(super) async fn run(arguments: &super::Arguments, invocation: &Invocation<'_
     let mut plan_arguments = jacod_arguments(arguments, options.at, true);
     if !options.dry_run {
         plan_arguments.push("--check-data-dir".into());
-        // The data directory's lock shows whether a daemon is using it. The daemon behind the socket may use a
-        // different directory.
+        // Unless this command stops the daemon, check the data directory's lock to see whether a daemon is using it.
+        // The control socket cannot show that, because its daemon may use a different directory.
         let will_stop_daemon = has_unit && unit_may_run().await;
         plan_arguments.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }

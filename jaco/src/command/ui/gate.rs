@@ -1,4 +1,5 @@
-//! Decides which requests to the local proxy may use the context's credentials. Pure, except for generating secrets.
+//! Decides which requests to the local proxy may use the user's CLI credentials. It has no side effects, except for
+//! generating secrets.
 //!
 //! Other local users can connect to the port, and other websites can make a browser send requests to it. Therefore:
 //! - A request needs the cookie that the one-time link sets.

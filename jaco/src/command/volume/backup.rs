@@ -46,7 +46,8 @@ pub struct Freeze {
 }
 
 impl Freeze {
-    /// Returns the freeze limit, or `None` for a backup that stops the services.
+    /// Returns the maximum time that `--freeze` may pause the containers, or `None` for a backup that stops the
+    /// services.
     pub fn limit(&self) -> Option<Duration> {
         self.freeze.then_some(self.freeze_limit)
     }
@@ -88,7 +89,7 @@ pub(super) async fn run(
     print_result(format!("Wrote {name} from {host} to {}.", file.display()), &name, host, invocation)
 }
 
-/// Backs up a listed volume, as `volume backup` does.
+/// Backs up a volume from the volume list, as `volume backup` does.
 pub async fn back_up(
     client: &Client,
     volume: &Volume,
@@ -100,7 +101,7 @@ pub async fn back_up(
     receive_files(transfer, vec![(partial, file)]).await
 }
 
-/// Backs up several listed volumes of one node at the same point in time, each to its own file.
+/// Backs up several volumes of one node at the same point in time, each to its own file.
 pub async fn back_up_frozen(
     client: &Client,
     volumes: &[&Volume],
@@ -131,7 +132,7 @@ async fn receive_files(mut transfer: Transfer, files: Vec<(AtomicFile, &Path)>) 
             .await?;
     }
     for (partial, file) in files {
-        // Each archive was synced when it was received.
+        // No sync is needed here, because each archive was synced when it was received.
         partial.commit(file, Durability::Unsynced).map_err(at_path(file)).map_err(local_error)?;
     }
     Ok(())

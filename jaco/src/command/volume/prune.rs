@@ -21,14 +21,15 @@ pub struct Arguments {
     dry_run: bool,
 }
 
-/// Returns the volumes to prune. Never includes named volumes, files, diverged copies, or a copy that could replace a
-/// replica's missing copy.
+/// Returns the volumes to prune. Never includes named volumes, project files, diverged copies (which have writes that
+/// no other copy has), or a copy that could replace a replica's missing copy.
 fn prunable<'a>(listing: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
     let may_replace_missing = |volume: &Volume| {
         let mut missing_in_use = listing.missing.iter().filter(|missing| !missing.services.is_empty());
         missing_in_use.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
-    // The valid copy may be on an unresponsive node, and may no longer exist there.
+    // Keep a copy if some node did not respond and no responding node has the valid copy (the one that replicas use).
+    // The valid copy may no longer exist on the unresponsive node.
     let is_unconfirmed = |volume: &Volume| {
         let is_valid_copy = |other: &Volume| {
             !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)

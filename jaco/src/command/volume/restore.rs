@@ -107,7 +107,7 @@ impl Restore<'_> {
         mark_valid(self.client, volume, self.invocation).await
     }
 
-    /// Overwrites an existing copy.
+    /// Overwrites an existing copy (the volume on one node).
     async fn replace_content(&self, archive: Archive) -> Result<(), Failure> {
         let volume = find_copy(&self.arguments.volume, self.listing, self.command(), self.invocation)?;
         self.send(volume, archive).await?;
@@ -129,8 +129,8 @@ impl Restore<'_> {
         archive: Archive,
     ) -> Result<(), Failure> {
         self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
-        // Restoring a copy on the node where it was missing is enough. A replacement on any other node must be selected
-        // explicitly.
+        // If the volume was restored on the node where it was missing, replicas use it without a further step. If it
+        // was restored on another node, switch the replicas to that copy.
         let new_listing = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL_TIMEOUT)).await?;
         if new_listing.missing.iter().any(|copy| copy.engine_name == missing.engine_name && copy.host == missing.host) {
             let request = ChooseCopyRequest {
@@ -159,8 +159,8 @@ async fn deployment_exists(client: &Client, deployment: &str, invocation: &Invoc
     Ok(response.deployments.iter().any(|found| found.name == deployment))
 }
 
-/// Marks a newly created volume as the valid copy. Without this, services that only read the volume would not move to
-/// its node, nor would a replica that was scheduled elsewhere but has not started yet.
+/// Marks a newly created volume as the valid copy (the one that replicas use). Without this, services that only read
+/// the volume would not move to its node, nor would a replica that was scheduled elsewhere but has not started yet.
 async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let engine_name = volume.engine_name.clone();
     let take = volume.host.clone();

@@ -1,4 +1,8 @@
 //! Finds the volume copy that a command refers to, without side effects.
+//!
+//! A *copy* is the data of a volume on one node. It is *outdated* if another copy has superseded it, and *diverged* if
+//! it also has writes that no other copy has. It is *missing* if the cluster has a record of it, but its data is gone
+//! or its node is down.
 
 use clap::Args;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
@@ -25,7 +29,7 @@ pub(super) struct Replacement<'a> {
 }
 
 fn is_on(volume: &Volume, node: Option<&str>) -> bool {
-    // A daemon older than 0.0.4 sends only the display name.
+    // A daemon older than 0.0.4 sends only `host`, the display name, which may end in "(removed)".
     let hostname =
         if volume.hostname.is_empty() { volume.host.trim_end_matches(" (removed)") } else { &volume.hostname };
     node.is_none_or(|node| node.eq_ignore_ascii_case(hostname))
@@ -199,7 +203,8 @@ impl VolumeSelector {
     ) -> Result<Option<Replacement<'a>>, UserError> {
         let node = self.node.as_deref();
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
-        // Copies created by different deployments have different names.
+        // Match by Docker volume name, because copies created by different deployments have different names in
+        // commands.
         let same_name = self.copies(listing.missing.iter().chain(&listing.volumes));
         let is_selected = |volume: &&Volume| same_name.iter().any(|copy| copy.engine_name == volume.engine_name);
         let [mut missing, present] =

@@ -10,14 +10,14 @@ use super::path_text::{directory_of, invalid_path};
 use super::source::Source;
 
 /// Returns the name that Docker Compose would give the project. Errors in the files are reported later, when they are
-/// read again. For invalid files, returns `None`, except in the earlier parsing mode: there it returns the directory
-/// name, because a deployment with that name may exist.
+/// read again. For invalid files, returns `None`. In the parsing mode of earlier JACO releases, it returns the
+/// directory name instead, because a deployment with that name may exist.
 pub(super) fn name_in_files(
     files: &Source,
     request: &ProjectRequest,
     notes: &mut Vec<String>,
 ) -> Result<Option<String>, UserError> {
-    // The final value of the project name variable is not known yet.
+    // Use a stand-in, because the final value of `COMPOSE_PROJECT_NAME` is not known yet.
     let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
     let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
     let Ok(project) = read_project(files, &request) else {
@@ -27,8 +27,8 @@ pub(super) fn name_in_files(
         });
     };
     if request.parsing_mode == ParsingMode::Compose {
-        // A value passed with `-e` only locates the Compose data. It does not name the deployment, because the next
-        // apply may omit it.
+        // `-e COMPOSE_PROJECT_NAME` only selects the Docker Compose project whose data is used. It does not name the
+        // deployment, because the next apply may omit it.
         let persistent = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
         if let Some(name) =
             persistent.as_ref().unwrap_or(&project).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
