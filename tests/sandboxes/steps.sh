@@ -37,7 +37,7 @@ commands_and_copies() {
     exits 1 'copy_failed*/etc/: Read-only*only /home/user and /tmp are writable' box cp greeting "$id:../../../../etc/new"
     exits 1 'copy_failed*No such file' box cp "$id:missing" .
 
-    exits 3 'lifetime to 24h' box extend "$id" 25h
+    exits 3 'lifetime beyond 24h' box extend "$id" 25h
     says "$id runs on" box extend "$id" 2h
     says "$id has stopped" box stop "$id"
     exits 1 'sandbox_unavailable*has stopped' within "$id" true

@@ -12,8 +12,8 @@ use jaco_types::{
 use crate::affinity::groups;
 use crate::data::{foreign_writers, is_bound_by_paths, node_name};
 
-/// Returns the warnings for a spec. Warnings that follow from the files alone are shown only once, so they are omitted
-/// if they also apply to the active revision.
+/// Returns the warnings for a spec. Warnings that depend only on the spec, not on the cluster state, are shown only
+/// once, so they are omitted if they also apply to the active revision.
 pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let active_warnings = view.active_spec(&spec.name).map(manifest_warnings).unwrap_or_default();
     let new = manifest_warnings(spec)
@@ -47,7 +47,7 @@ fn path_sharing_pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &
     all.filter_map(|(first, other)| Some((first, other, shared_path(first.1, other.1)?))).collect()
 }
 
-/// Returns the warnings that follow from the files alone, each with a key that identifies what it is about.
+/// Returns the warnings that depend only on the spec, each with a key that identifies what it is about.
 fn manifest_warnings(spec: &DeploymentSpec) -> Vec<(String, String)> {
     let mut warnings = Vec::new();
     for ((name, first), (other_name, other), path) in path_sharing_pairs(spec) {
@@ -111,7 +111,7 @@ fn node_named_data_warning(spec: &DeploymentSpec, (name, service): Service<'_>) 
          to {data}, which would corrupt a database; add `{{{{ .Replica.Index }}}}` to that name, or set \
          `max_replicas_per_node: 1`"
     );
-    Some((format!("{name} meets"), text))
+    Some((format!("{name} shared-on-node"), text))
 }
 
 /// Warns about each volume that a replica with `reschedule: always` loses when it is rescheduled. Network shares are
@@ -159,8 +159,8 @@ fn split_path_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
             let [first_hosts, second_hosts] = [first_hosts, second_hosts].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(
                 "{name} runs on {first_hosts} and {other_name} runs on {second_hosts}, so each has its own {path}; \
-                 JACO does not co-locate them automatically, so merge the files on one node and pin both services \
-                 to it"
+                 JACO does not move running replicas to co-locate them, so merge the files on one node and pin both \
+                 services to it"
             ));
         }
     }
@@ -177,9 +177,7 @@ fn foreign_path_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
             .active_spec(&spec.name)
             .and_then(|active| active.services.get(name))
             .filter(|before| has_multiple_replicas(before));
-        let is_new = |path: &str| {
-            before.is_none_or(|before| before.data_paths().all(|(active_warnings, _)| active_warnings != path))
-        };
+        let is_new = |path: &str| before.is_none_or(|before| before.data_paths().all(|(old_path, _)| old_path != path));
         let mut new_paths = service.data_paths().filter(|(path, _)| is_new(path));
         let (path, (writer, node)) =
             new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, (name, path)).next()?)))?;

@@ -104,15 +104,15 @@ pub(crate) enum TargetError {
          list`"
     )]
     MovedMeanwhile { volume: String },
-    #[error("another restore of {volume} is in progress; wait for it, and check its result before you overwrite it")]
+    #[error("another restore of {volume} is in progress; wait for it, and check the result before restoring again")]
     BeingRestored { volume: String },
     #[error("cannot restore {name}: {advice}")]
     UnknownPath { name: String, advice: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]
     OnOtherNode { name: String, host: String },
     #[error(
-        "{first} and {second} both lost a volume named {volume}, and the node cannot determine which of them to \
-         create it for; rename the volume in one deployment, and restore the other"
+        "{first} and {second} both lost a volume named {volume}, and the node cannot determine which deployment to \
+         create the volume for; rename the volume in one deployment, and restore the other"
     )]
     AmbiguousOwner { volume: String, first: DeploymentName, second: DeploymentName },
 }

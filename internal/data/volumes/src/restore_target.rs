@@ -234,8 +234,8 @@ mod tests {
         };
         assert_eq!([created_on(1), created_on(2)], [Ok("shop".to_owned()), Ok("blog".to_owned())]);
         record("blog", 8);
-        let text = "blog and shop both lost a volume named db-0, and the node cannot determine which of them to \
-                    create it for; rename the volume in one deployment, and restore the other";
+        let text = "blog and shop both lost a volume named db-0, and the node cannot determine which deployment to \
+                    create the volume for; rename the volume in one deployment, and restore the other";
         assert_eq!(created_on(1), Err(text.to_owned()));
     }
 

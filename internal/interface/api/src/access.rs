@@ -2,7 +2,7 @@
 //!
 //! On the control socket and the API port, the [`authorizer`] runs these steps before a call reaches its handler:
 //!
-//! 1. [`calls`] looks up who may make the call, and what the call requires from the cluster.
+//! 1. [`calls`] looks up who may make the call, and what the call requires from the cluster, such as a quorum.
 //! 2. [`credentials`] reads what the caller presented: the socket, a token, a cookie or a certificate.
 //! 3. [`identify`] finds the operator or node with these credentials in a view of the cluster state.
 //! 4. [`permit`] checks the caller against the call's rule.

@@ -131,8 +131,8 @@ pub(crate) enum VersionError {
     #[error("version {to} is older than {from}; pass --allow-downgrade to downgrade")]
     Downgrade { from: String, to: String },
     #[error(
-        "cannot check whether version {to} can read the cluster state unless the node is running in a cluster; \
-         start jacod first"
+        "cannot check whether version {to} can read the cluster state, because that requires a node that is running \
+         in a cluster; start jacod first"
     )]
     UnknownFeatureLevel { to: String },
     #[error("versions {from} and {to} are incompatible; move all nodes to {major}.{next_minor} first")]

@@ -27,7 +27,9 @@ impl Kind {
         [Kind::Node, Kind::Service, Kind::Volume, Kind::Route].into_iter().find(|kind| kind.as_str() == text)
     }
 
-    /// Returns the metric names of a row's values, in storage order.
+    /// Returns the names of this kind's metrics, in the order in which each time step stores their values.
+    ///
+    /// `processors` is the CPU usage in cores. The received, sent, read and written rates are in bytes per second.
     pub(crate) fn quantities(self) -> &'static [&'static str] {
         match self {
             Kind::Node => {

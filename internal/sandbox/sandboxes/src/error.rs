@@ -28,7 +28,8 @@ pub(crate) enum RequestError {
     #[error("an environment variable must have a non-empty name without `=`, and must not contain NUL bytes")]
     InvalidVariable,
     #[error(
-        "the TTL must be greater than 0, and this template limits a sandbox's lifetime to {} (`max_ttl`)",
+        "the TTL must be greater than 0, and must not extend the sandbox's total lifetime beyond {} (the template's \
+         `max_ttl`)",
         jaco_text::duration(*.max_ttl)
     )]
     InvalidTtl { max_ttl: Duration },

@@ -26,7 +26,7 @@ pub(super) fn removal_warning(volume: &Volume, listing: &ListVolumesResponse) ->
             format!("the valid copy; without it, {} will start with an empty volume", volume.services.join(", "))
         }
         Some(used) if volume.is_older => format!(
-            "an outdated copy; unless a move left it behind, it may contain writes that the copy on {} lacks",
+            "an outdated copy; it may contain writes that the copy on {} lacks, unless a volume move left it behind",
             used.host
         ),
         Some(used) => format!("which may contain data that the copy on {} lacks", used.host),
@@ -71,7 +71,7 @@ mod tests {
             ),
             (
                 older,
-                "on b, an outdated copy; unless a move left it behind, it may contain writes that the copy on a lacks",
+                "on b, an outdated copy; it may contain writes that the copy on a lacks, unless a volume move left it",
             ),
             (on("b"), "may contain data that the copy on a lacks"),
             (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),

@@ -222,7 +222,7 @@ impl VolumeSelector {
         }
         match (&missing[..], node) {
             ([], _) => usage(format!(
-                "{} is not missing on the node given with --instead-of; see `jaco volume list`",
+                "--instead-of must name a node whose copy of {} is missing; see `jaco volume list`",
                 self.volume
             )),
             _ if selects_copy_in_use => {

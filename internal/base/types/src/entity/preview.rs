@@ -19,8 +19,8 @@ pub struct Preview {
     pub slot: u32,
     /// The expiry, in cluster time.
     pub expires_at_ms: u64,
-    /// The nodes that verified that no volume already existed under the preview's name. On other nodes, a volume with
-    /// that name might not belong to the preview.
+    /// The nodes that checked and found no existing volumes under the preview's deployment name. On any other node,
+    /// such a volume may predate the preview, so it is deleted only if a record shows that it belongs to the preview.
     #[serde(default)]
     pub began_empty_on: BTreeSet<NodeId>,
     /// Whether the preview has expired or was deleted, so that the nodes delete its data.

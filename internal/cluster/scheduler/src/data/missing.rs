@@ -90,7 +90,8 @@ impl MissingData {
             }
             MissingData::OnlyOutdated(copy) => format!(
                 "every eligible node has an outdated or diverged copy of volume {}; add a node, or select a copy \
-                 with `jaco volume use`; `jaco volume list` shows which copies contain writes that no other copy has",
+                 with `jaco volume use`; `jaco volume list` shows which copies may contain writes that no other copy \
+                 has",
                 copy.name()
             ),
             MissingData::Ambiguous(copies) => {

@@ -83,12 +83,12 @@ pub(crate) enum CopyError {
     #[error("the copy on {host} is already the valid copy")]
     AlreadyValid { host: String },
     #[error(
-        "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
+        "the copy on {host} still exists, and no replica is waiting for it; to empty it, stop its services and \
          delete its files"
     )]
     PathPresent { host: String },
     #[error(
-        "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
+        "the copy on {host} still exists, and no replica is waiting for it; to empty it, stop its services and \
          run `jaco volume remove`"
     )]
     VolumePresent { host: String },

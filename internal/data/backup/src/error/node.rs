@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use jaco_types::{ErrorCode, NodeMark, UserError, size_text};
 
-/// An error in one node's part. The coordinator prefixes the message with that node's name.
+/// An error in the work that one node does for a backup or restore (its *part*). The coordinator prefixes the message
+/// with that node's name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PartError {
     #[error(
@@ -22,8 +23,8 @@ pub(crate) enum PartError {
     #[error("a restore is running; run `jaco backup prune` after it finishes")]
     RestoreRunning,
     #[error(
-        "the backup found no moment when none of the deployment's nodes was running a job; schedule a quieter time \
-         with `jaco backup configure`"
+        "the backup timed out waiting for jobs to finish on all of the deployment's nodes; use `jaco backup configure` \
+         to schedule it for a time when no jobs run"
     )]
     NeverFreeOfJobs,
     #[error("{}", NodeMark::data_waits_message(.host))]
@@ -68,7 +69,7 @@ pub(crate) enum ProcessError {
     HelperExited(String),
     #[error("cannot write the cluster state from the backup: {0}")]
     StoreNotWritten(io::Error),
-    #[error("the request does not specify a directory")]
+    #[error("the SFTP tunnel request does not specify a repository directory")]
     NoDirectory,
     #[error("the client disconnected")]
     ClientDisconnected,

@@ -12,14 +12,14 @@ use jaco_types::{UserError, size_text};
 enum StagingError {
     #[error(
         "the last changes were not copied within the freeze limit of {}, so the copy was abandoned. Use `jaco \
-         backup configure` to raise --freeze-limit, to schedule a quieter time, or to --leave-out the volume and \
-         dump it into another volume with `pre_backup`",
+         backup configure` to raise --freeze-limit or to schedule a quieter time. Alternatively, exclude the volume \
+         with --leave-out and dump it into another volume with `pre_backup`",
         humantime::format_duration(*.limit)
     )]
     FreezeTimeout { limit: Duration },
     #[error(
-        "the backup needs {} of disk space for a staging copy, but only {} is available; free up space, or use \
-         `jaco backup configure --leave-out`",
+        "the backup needs {} of disk space for a staging copy, but only {} is available; free up space, or exclude \
+         volumes with `jaco backup configure --leave-out VOLUME`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
@@ -62,13 +62,13 @@ mod tests {
             (
                 late,
                 "the last changes were not copied within the freeze limit of 10s, so the copy was abandoned. Use \
-                 `jaco backup configure` to raise --freeze-limit, to schedule a quieter time, or to --leave-out the \
-                 volume and dump it into another volume with `pre_backup`",
+                 `jaco backup configure` to raise --freeze-limit or to schedule a quieter time. Alternatively, exclude \
+                 the volume with --leave-out and dump it into another volume with `pre_backup`",
             ),
             (
                 full.clone().with("needed_bytes", 1_500),
                 "the backup needs 1.5kB of disk space for a staging copy, but only 999B is available; free up \
-                 space, or use `jaco backup configure --leave-out`",
+                 space, or exclude volumes with `jaco backup configure --leave-out VOLUME`",
             ),
             (full, "as it was"),
         ] {

@@ -189,8 +189,8 @@ impl<'a> PlanInputs<'a> {
             let other = owning_deployment(view, copy);
             let name = copy.name();
             plan.notes.push(format!(
-                "{name} is skipped because {other} also uses it and it is backed up under {other}. To restore it, \
-                 run `jaco backup restore {name}`."
+                "{name} is skipped because it is shared with deployment {other} and is part of that deployment's \
+                 backups. To restore it, run `jaco backup restore {name}`."
             ));
         }
         Ok(())

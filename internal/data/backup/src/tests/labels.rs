@@ -300,8 +300,8 @@ async fn restore_reports_skipping_a_volume_that_another_deployment_shares() {
     let rig = saved_under_app(true).await;
     let (plan, result) = restore(&rig, of("shop"), labeled("shop")).await;
     result.unwrap();
-    let note = "shop/db is skipped because app also uses it and it is backed up under app. To restore it, run `jaco \
-                backup restore shop/db`.";
+    let note = "shop/db is skipped because it is shared with deployment app and is part of that deployment's backups. \
+                To restore it, run `jaco backup restore shop/db`.";
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
     restore(&rig, of("shop/db"), labeled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));

@@ -215,7 +215,7 @@ fn long_syntax(report: &mut Report<'_>, field: &Field<'_>) -> Option<PortEntry> 
                 None
             }
             "mode" if text == "ingress" => None,
-            _ => Some("must be host or ingress".to_owned()),
+            _ => Some("must be `host` or `ingress`".to_owned()),
         };
         if let Some(problem) = problem {
             report.invalid(&value, problem);

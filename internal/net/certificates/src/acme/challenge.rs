@@ -52,8 +52,8 @@ impl AccountSession<'_> {
         match request_validation(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
             Err(failure) if failure.class == FailureClass::Validation => {
                 let advice = format!(
-                    "create this DNS record once, then run `jaco certificate retry '*.{base}'`: \
-                     `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"`",
+                    "create the DNS record `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"` \
+                     (needed only once), then run `jaco certificate retry '*.{base}'`",
                     self.account.id()
                 );
                 Err(Failure { class: FailureClass::DnsSetup, ..failure.with_advice(&advice) })

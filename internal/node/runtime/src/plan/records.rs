@@ -95,7 +95,7 @@ impl<'a> NodeRecords<'a> {
         self.wanted.values().copied().filter(mounts_data).collect()
     }
 
-    /// Whether the replica should run on this node.
+    /// Whether the replica should run on this node: it is in either `wanted` or `blocked`.
     pub fn is_desired(&self, id: &ReplicaId) -> bool {
         self.wanted.contains_key(id) || self.blocked.contains(id)
     }

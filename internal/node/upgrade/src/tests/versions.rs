@@ -52,8 +52,8 @@ async fn no_flag_allows_a_downgrade_below_the_feature_level() {
 #[tokio::test(start_paused = true)]
 async fn with_an_unknown_feature_level_a_downgrade_needs_force_and_a_health_check() {
     let server = Server::of(OLDER, 1, "works");
-    let message = "cannot check whether version 0.1.9 can read the cluster state unless the node is running in a \
-                   cluster; start jacod first; nothing was changed";
+    let message = "cannot check whether version 0.1.9 can read the cluster state, because that requires a node that is \
+                   running in a cluster; start jacod first; nothing was changed";
     let unresponsive = Node::with_daemon("mute");
     assert_error(&unresponsive.expect_rejection(&DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
     assert_error(

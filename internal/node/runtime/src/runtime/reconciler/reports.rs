@@ -49,19 +49,19 @@ impl Reconciler {
         self.caught_up && self.engine.up().is_some_and(|engine| !engine.has_unreadable)
     }
 
-    /// Whether an undesired container of this cluster is running here. A node that was down stops such containers
-    /// before it becomes ready.
+    /// Whether this node runs a container of this cluster whose replica is no longer assigned to it. A node that was
+    /// down stops such containers before it becomes ready.
     ///
-    /// A step in progress also counts, because after a boot the node starts its containers before it learns which of
-    /// them were rescheduled.
+    /// A pending container operation (such as a start, stop or rename) for such a replica also counts, because after a
+    /// boot the node starts its containers before it learns which of them were rescheduled.
     fn has_undesired_containers(&self, records: &NodeRecords<'_>) -> bool {
         let found = by_replica(&records.wanted, &self.containers);
         let up = found.iter().filter(|(_, found)| found.iter().any(|container| container.is_up()));
         up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
     }
 
-    /// Reports the replicas, and releases the slots (cluster-wide locks) of exclusive replicas that are gone. `present`
-    /// lists the replicas with a container on this node.
+    /// Reports the replicas, and releases the cluster-wide locks of exclusive replicas that are gone. `present` lists
+    /// the replicas with a container on this node.
     pub(super) fn report(
         &mut self,
         records: &NodeRecords<'_>,
@@ -101,7 +101,7 @@ impl Reconciler {
         self.tasks.spawn(async move { done(shared.store.propose(transaction).await.map(|_| ())) });
     }
 
-    /// Whether a report was committed. Logs the reason if it was not.
+    /// Records the outcome of a report, logs the reason for a failure, and returns whether the report was committed.
     fn is_committed(&mut self, result: Result<(), ProposeError>) -> bool {
         match result {
             Ok(()) => {
