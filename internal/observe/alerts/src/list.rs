@@ -6,8 +6,8 @@ use jaco_types::{Alert, AlertSilence, AlertState, AlertTarget, CLUSTER_KEY};
 
 use crate::silence::Silences;
 
-/// Returns the alert list. Hosts are included only if `with_hosts` is set, because for some services the host is
-/// secret.
+/// Returns the alert list. The host name in each target's URL is included only if `with_hosts` is set, because with
+/// some notification providers it is secret.
 pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
     let state = view.get::<AlertState>(CLUSTER_KEY);
     let silences = Silences::of(view, now_ms);
@@ -45,7 +45,8 @@ pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
     }
 }
 
-/// Returns the target's last failure. A test result that the leader has not processed yet takes precedence.
+/// Returns why the last delivery to the target failed. If the leader has not yet recorded the latest `jaco alert test`
+/// in `state.failures`, that test's result is used instead.
 fn failure(state: Option<&AlertState>, target: &AlertTarget) -> Option<String> {
     let processed = state.and_then(|state| state.tests.get(&target.id()));
     match target.last_test.as_ref().filter(|test| processed != Some(&test.number)) {

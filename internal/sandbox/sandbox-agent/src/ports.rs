@@ -9,8 +9,9 @@ use std::thread::{self, Builder};
 use crate::messages::{Failure, Reply};
 use crate::wire;
 
-/// Anyone can open a sandbox URL, so this limit keeps such clients from using up the owner's connections and the
-/// sandbox's process limit. Each connection uses two threads.
+/// Anyone can open a sandbox URL, so this limit is lower than the daemon's limit on all connections to a sandbox:
+/// visitors then cannot lock out the sandbox's owner. It also bounds the threads (two per connection), which count
+/// toward the sandbox's process limit.
 const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Default)]
@@ -39,7 +40,7 @@ fn relay(daemon: &TcpStream, port: u16) -> Result<(), Failure> {
     thread::scope(|scope| {
         let to_upstream = Builder::new().spawn_scoped(scope, || {
             drop(io::copy(&mut &*daemon, &mut &upstream));
-            // The daemon never half-closes a connection, so the other direction no longer has a reader.
+            // The daemon never half-closes, so EOF means that it has stopped reading too. Shut down both directions.
             drop(upstream.shutdown(Shutdown::Both));
         });
         to_upstream.map_err(|error| Failure::of("cannot start a thread for the connection", &error))?;

@@ -63,22 +63,22 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_the_average_since_the_previous_count() {
+    fn rate_is_the_average_since_the_previous_sample() {
         let begun = Instant::now();
         let mut rates = RequestRates::default();
         let mut rate_at = |millis, requests| {
             rates.update([counted("a", "shop/web", requests)].into_iter(), begun + Duration::from_millis(millis));
             rates.by_service(|_| 0)["shop/web"].per_second
         };
-        assert_eq!(rate_at(0, 1_000), 0.0, "the requests before the first count have no time");
+        assert_eq!(rate_at(0, 1_000), 0.0, "the first sample has no earlier sample to compute a rate from");
         assert_eq!(rate_at(3_000, 1_030), 10.0);
         assert_eq!(rate_at(3_100, 1_035), 5.0, "less than a second counts as one");
-        assert_eq!(rate_at(6_100, 7), 0.0, "the counter has begun anew");
+        assert_eq!(rate_at(6_100, 7), 0.0, "the counter was reset");
         assert_eq!(rate_at(8_100, 11), 2.0);
     }
 
     #[test]
-    fn a_service_has_the_sum_of_its_present_routes() {
+    fn service_rate_is_the_sum_of_its_current_routes() {
         let begun = Instant::now();
         let at = |second| begun + Duration::from_secs(second);
         let all = |requests| {

@@ -47,7 +47,10 @@ pub(crate) enum ImageViolation {
     ReservedName,
     #[error("which belongs to another deployment")]
     ForeignDigest,
-    #[error("which was pushed for all deployments")]
+    #[error(
+        "because it was pushed without a deployment scope, and a scoped identity may add a pushed image only if the \
+         push was scoped to this deployment"
+    )]
     PushedForAll,
     #[error("whose registry runs on the node itself or in a container")]
     LocalRegistry,

@@ -74,8 +74,8 @@ pub(crate) enum CopyError {
     #[error("{name} was abandoned or restored in the meantime; see `jaco volume list`")]
     NotAwaited { name: String },
     #[error(
-        "{host} was drained or is being removed with --force, so no replica would start on its data; run `jaco node \
-         uncordon {host}` first"
+        "{host} was drained with --force or is being removed with --force, so no replica would use the data on that \
+         node; run `jaco node uncordon {host}` first"
     )]
     NodeIsForced { host: String },
     #[error("no replica would use this copy of {name}; first apply its service with 0 replicas")]

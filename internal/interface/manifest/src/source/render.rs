@@ -1,4 +1,4 @@
-//! Renders the compose YAML that the client sends, and restores the client's tree from it in the daemon.
+//! Serializes the client's resolved compose document to YAML, and reconstructs that document in the daemon.
 
 use std::collections::HashSet;
 
@@ -97,9 +97,9 @@ fn escaped(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-/// Restores the client's tree from a received document: flags the interpolated values, resolves merge tags, and removes
-/// duplicate list entries. Also removes services that still have profiles, because the client decides which profiles
-/// are active. Rejects `include` and `extends`, which only the client can resolve.
+/// Reconstructs the client's document from the received YAML: flags the interpolated values, and removes `!reset`
+/// values, `!override` tags and duplicate list entries. Also removes services that still have profiles, because the
+/// client decides which profiles are active. Rejects `include` and `extends`, which only the client can resolve.
 pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics) {
     document.remove(super::parsing_mode::MARKER);
     if let Some(Entry { value, .. }) = document.remove(INTERPOLATED_KEY) {
