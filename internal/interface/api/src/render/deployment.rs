@@ -113,8 +113,8 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
             )
         } else {
             format!(
-                "{id} will be rescheduled from {host} without its data{}; the replica returns to {host} only if you add \
-                 {host} to `hosts` again",
+                "{id} will be rescheduled from {host} without its data{}; the replica returns to {host} only if you \
+                 add {host} to `hosts` again",
                 if view.records_volumes() {
                     ""
                 } else {
