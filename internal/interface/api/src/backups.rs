@@ -36,7 +36,7 @@ impl backups_server::Backups for Api {
         respond(async {
             if !caller.requester().permissions.allows_privileged {
                 let text = format!(
-                    "{} is not allowed to set up a backup repository, because it receives the data of every \
+                    "{} is not allowed to set up a backup repository, which receives the data of every \
                      deployment; run this command as root on a node, or use an admin token issued with \
                      `--allow-privileged`",
                     caller.name
