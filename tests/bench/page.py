@@ -46,7 +46,7 @@ TABLES: list[tuple[list[str], list[Row]]] = [
         Row("Mesh throughput", "between containers, 1 stream", "wireguard-go from sid", in_chart=True),
     ]),
     (COMPARISON, [
-        Row("Start 30 replicas", "30 replicas on a network", "Swarm", in_chart=True),
+        Row("Start 30 replicas", "30 replicas on a network", "Swarm"),
         Row("Update 6 replicas, start-first", "rollout of 6, start-first", "Swarm", in_chart=True),
         Row("Update 6 replicas, stop-first", "rollout of 6, stop-first", "Swarm", in_chart=True),
         Row("Leader fails: next write", "leader killed, next write", "Swarm", in_chart=True),
