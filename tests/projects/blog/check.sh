@@ -8,7 +8,7 @@ says 'No changes' jaco apply --dry-run
 
 inside app 'test -e /tmp/started && echo mine >/themes/dark.css && echo mine >/etc/settings.json'
 echo new | tee themes/dark.css themes/light.css settings.json
-says 'Warning: ./themes: containers write' jaco apply --dry-run
+says 'Warning: ./themes: *containers also write' jaco apply --dry-run
 exits 3 'Changed files in ./themes: dark.css, light.css. *--merge-files ./themes*--keep-files ./themes' apply
 says 'keeps the files that it modified: ./settings.json, ./themes/dark.css' apply --merge-files themes
 says 'mine?new?mine' inside app 'cat /themes/dark.css /themes/light.css /etc/settings.json /uploads/stopped'
