@@ -71,10 +71,8 @@ pub(crate) struct WorkerStats {
     pub(crate) parks: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
-    /// Response bytes queued on client connections.
-    pub(crate) queued_bytes: AtomicU64,
-    /// The part of `queued_bytes` that was written to client sockets or discarded.
-    pub(crate) drained_bytes: AtomicU64,
+    /// Response bytes that are queued on client connections, and not yet written to their sockets.
+    pub(crate) waiting_bytes: AtomicU64,
 }
 
 impl WorkerStats {
@@ -90,8 +88,7 @@ impl WorkerStats {
         sum.parks += self.parks.load(Relaxed);
         sum.retries += self.retries.load(Relaxed);
         sum.upstream_failures += self.upstream_failures.load(Relaxed);
-        let drained_bytes = self.drained_bytes.load(Relaxed);
-        sum.waiting_bytes += self.queued_bytes.load(Relaxed).saturating_sub(drained_bytes);
+        sum.waiting_bytes += self.waiting_bytes.load(Relaxed);
     }
 }
 

@@ -132,14 +132,14 @@ impl Exchange {
         self.chunk_pending_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
         let length = data.len();
         if let Some(stats) = self.client.worker.stats() {
-            stats.queued_bytes.fetch_add(length as u64, Relaxed);
+            stats.waiting_bytes.fetch_add(length as u64, Relaxed);
         }
         Chunk { data, tracking: Some((Arc::clone(self), length)) }
     }
 
     fn record_chunk_sent(&self, length: usize) {
         if let Some(stats) = self.client.worker.stats() {
-            stats.drained_bytes.fetch_add(length as u64, Relaxed);
+            stats.waiting_bytes.fetch_sub(length as u64, Relaxed);
         }
         self.client.activity.record_response_progress();
         let mut waiting_task = self.waiting_task();
