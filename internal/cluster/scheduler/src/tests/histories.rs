@@ -141,6 +141,10 @@ impl History {
         else {
             return;
         };
+        // A forced drain may have moved the first replica to the same node, where it sees the row.
+        if world.view().on_node::<ReplicaDesired>(second.node).count() == 2 {
+            return;
+        }
         let known = world.view().copy_on(VOLUME, second.node).cloned();
         world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.volume.first_record(second.node)) });
         world.settle();
