@@ -215,7 +215,7 @@ async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
     let (leader, pebble) = start(bin_dir, json!({})).await;
     leader.route(WILDCARD, Auto);
     let message = leader.result("dns_setup").await;
-    let (host, value) = message.split('`').find_map(|quoted| quoted.split_once(" TXT ")).expect(&message);
+    let (host, value) = message.split('`').nth(1).and_then(|record| record.split_once(" TXT ")).expect(&message);
     post(&pebble.dns_management, "set-txt", json!({"host": host, "value": value.trim_matches('"')})).await;
     leader.change(Change::Retry(domain(WILDCARD))).await.unwrap();
     leader.issued(WILDCARD, "").await;
