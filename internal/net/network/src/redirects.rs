@@ -22,7 +22,7 @@ const MAX_TRACKED_ADDRESSES: usize = 2048;
 
 /// The addresses that this node's containers have resolved, by container ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ResolvedAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Resolution>>);
+pub struct ResolvedAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Resolution>>);
 
 /// What an address referred to when a container resolved it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +98,18 @@ impl ResolvedAddresses {
             }
         }
         is_new
+    }
+
+    /// Adds the entries of a newer copy, which replace those for the same address. Returns whether anything changed.
+    pub(crate) fn merge(&mut self, newer: ResolvedAddresses) -> bool {
+        let mut has_changed = false;
+        for (container, entries) in newer.0 {
+            let known = self.0.entry(container).or_default();
+            for (address, resolution) in entries {
+                has_changed |= known.insert(address, resolution.clone()) != Some(resolution);
+            }
+        }
+        has_changed
     }
 
     /// Assumes that a container has resolved every service in its networks. Used for containers whose responses were

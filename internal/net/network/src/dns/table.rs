@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use jaco_types::Protocol;
+use serde::{Deserialize, Serialize};
 
 use crate::local::ContainerInstance;
 
@@ -38,7 +39,8 @@ pub(crate) struct NameTable {
 }
 
 /// A container that sends DNS queries.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Client {
     /// The container ID; empty for an unknown container.
     pub(crate) container: String,
@@ -49,6 +51,7 @@ pub(crate) struct Client {
     /// Its address and gateway in the network that has its default route.
     pub(crate) resolver_route: Option<(Ipv4Addr, Ipv4Addr)>,
     /// The zones (DNS names) of its networks, starting with the network that has its default route.
+    #[serde(skip)]
     pub(crate) zones: Vec<Arc<Zone>>,
     /// Its `links`: service names by alias.
     pub(crate) links: HashMap<String, String>,
@@ -64,7 +67,7 @@ pub(crate) struct Client {
 }
 
 /// The DNS names in one network.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Zone {
     /// The network's subnet on this node.
     pub(crate) subnet: Ipv4Net,
@@ -74,7 +77,7 @@ pub(crate) struct Zone {
     names: HashMap<String, Vec<(usize, Option<usize>)>>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) deployment: String,
@@ -82,7 +85,7 @@ pub(crate) struct Service {
     pub(crate) replicas: Vec<Replica>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replica {
     pub(crate) id: String,
     pub(crate) index: String,
@@ -95,7 +98,7 @@ pub(crate) struct Replica {
 }
 
 /// Where a replica runs, nearest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Distance {
     /// The querying container. An application that binds to its service name uses the first address.
     Own,
