@@ -50,6 +50,7 @@ const CONFINED: &[(&str, &[&str])] = &[
             "jaco-sandbox-gateway",
             "jaco-image-store",
             "jaco-ingress",
+            "jaco-data-plane",
             "jaco-http-client",
             "jaco",
             "jacod",
