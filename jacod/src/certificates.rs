@@ -9,8 +9,9 @@ use futures_util::future::join_all;
 use jaco_certificates::{IssuerNetwork, nodes_to_confirm};
 use jaco_client::NodeClient;
 use jaco_controlplane::Encryption;
+use jaco_data_plane::DataPlane;
 use jaco_identity::Keyring;
-use jaco_ingress::{Decryptor, Ingress};
+use jaco_ingress::Decryptor;
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, NodeId, RouteSpec};
 
@@ -18,7 +19,7 @@ use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PO
 pub(crate) const ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct IssuerEnvironment {
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
     pub(crate) client: NodeClient,
@@ -35,7 +36,8 @@ impl IssuerNetwork for IssuerEnvironment {
                     tracing::info!(node = %node.hostname, %error, "a node did not confirm an ACME challenge");
                 }
             }));
-            let _elapsed = tokio::join!(peers, tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)));
+            let _elapsed =
+                tokio::join!(peers, tokio::time::timeout(ROUTES_TIMEOUT, self.data_plane.until_applied(index)));
         })
     }
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net};
-use jaco_ingress::AccessLogOptions;
+use jaco_ingress::AccessLogTarget;
 use jaco_runtime::DockerEngine;
 use jaco_types::{AcmeSettings, Hostname, PublicName};
 
@@ -70,6 +70,14 @@ impl LogLevel {
     }
 }
 
+/// The destination and contents of the access log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AccessLog {
+    pub(crate) target: AccessLogTarget,
+    /// Whether query strings are logged. They often contain tokens.
+    pub(crate) with_query: bool,
+}
+
 /// The effective configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
@@ -108,7 +116,7 @@ pub(crate) struct Config {
     /// Proxies in front of this node, which are trusted to report client addresses.
     pub(crate) trusted_proxies: Vec<IpNet>,
     /// `None` disables the access log.
-    pub(crate) access_log: Option<AccessLogOptions>,
+    pub(crate) access_log: Option<AccessLog>,
     /// The port on which the DNS resolver listens. Containers still send their queries to port 53.
     pub(crate) dns_port: u16,
     /// The upstream DNS servers; empty to use the host's.

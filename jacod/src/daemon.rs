@@ -11,8 +11,8 @@
 //!
 //! 1. [`process`], once: acquires the data directory lock, and then the sockets, the signal handlers and the watchdog.
 //!    They outlive every cycle, so connections wait in their queues between cycles, and no signal is lost.
-//! 2. [`build`]: the ingress starts first, and immediately serves its last known routes. The store (this node's Raft
-//!    copy of the cluster state) is then opened, and the other components are wired up. None of them has a task yet.
+//! 2. [`build`]: the daemon first attaches to the data plane process, or starts one with the last known routes. The store
+//!    is then opened, and the other components are wired up. None of them has a task yet.
 //! 3. [`tasks::basic`]: the store monitor, the metrics, the port for other nodes, node certificate renewal, and the
 //!    node's session (its heartbeat connection to the leader). These let the node find out whether it is a clone or was
 //!    restored from a snapshot, and catch up.
@@ -29,9 +29,10 @@
 //!
 //! 1. The node transfers its leadership, while it is still connected to the other nodes.
 //! 2. The tasks stop, in the order defined by [`crate::stop_order`].
-//! 3. The ingress finishes its in-flight requests. Its sockets stay open.
+//! 3. If the daemon was stopped deliberately or the node was removed, the data plane finishes its in-flight requests and
+//!    exits. After a restart request or a failure, it keeps serving.
 //! 4. The store closes.
-//! 5. DNS and the WireGuard mesh close.
+//! 5. The WireGuard mesh closes.
 //!
 //! Before the next cycle, a clone or a node restored from a snapshot stops its containers, and a removed node is wiped.
 
@@ -75,9 +76,8 @@ async fn run_cycle(process: &mut Process) -> anyhow::Result<CycleEnd> {
     }
     process.watchdog.watch(&cycle.parts.base.supervisor);
     let outcome = cycle.run(&mut process.signals).await;
-    let is_last_cycle = matches!(outcome, Ok(CycleEnd::Stop) | Err(_));
     process.watchdog.end_cycle();
-    cycle.stop(is_last_cycle).await;
+    cycle.stop(&outcome).await;
     outcome
 }
 
@@ -96,7 +96,6 @@ async fn leave_cluster(process: &Process, cluster_id: &str) -> anyhow::Result<()
         cluster_id,
         "this node was removed from its cluster; removing its containers and moving its state aside"
     );
-    process.ports.close();
-    process.dns.close();
+    process.sockets.close_all();
     wipe::wipe(&process.config, cluster_id, SystemClock::new().now_ms()).await
 }

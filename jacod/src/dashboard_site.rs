@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_api::{Api, Site};
-use jaco_ingress::{DashboardRequest, MAX_DASHBOARD_REQUESTS};
+use jaco_data_plane::DashboardConnection;
+use jaco_ingress::MAX_DASHBOARD_REQUESTS;
 use jaco_task::{OnExit, Supervisor, TaskContext};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -11,9 +12,9 @@ use tokio::task::JoinSet;
 use crate::stop_order::DASHBOARD_SITE;
 
 /// The task takes the receiver and drops it on exit, after which the ingress rejects requests immediately.
-pub(crate) type Queue = Arc<Mutex<Option<mpsc::Receiver<DashboardRequest>>>>;
+pub(crate) type Queue = Arc<Mutex<Option<mpsc::Receiver<DashboardConnection>>>>;
 
-pub(crate) fn queue() -> (mpsc::Sender<DashboardRequest>, Queue) {
+pub(crate) fn queue() -> (mpsc::Sender<DashboardConnection>, Queue) {
     let (sender, receiver) = mpsc::channel(MAX_DASHBOARD_REQUESTS as usize);
     (sender, Arc::new(Mutex::new(Some(receiver))))
 }
@@ -33,7 +34,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, api: &Api, queue: &Queue) {
     });
 }
 
-async fn serve(api: Api, mut requests: mpsc::Receiver<DashboardRequest>) {
+async fn serve(api: Api, mut requests: mpsc::Receiver<DashboardConnection>) {
     // Wait for the first request: most clusters have no dashboard domain and should not pay for one.
     let mut next = requests.recv().await;
     let site = Site::new(api);
@@ -43,7 +44,7 @@ async fn serve(api: Api, mut requests: mpsc::Receiver<DashboardRequest>) {
         while let Some(request) = next {
             while responses.try_join_next().is_some() {}
             let site = site.clone();
-            responses.spawn(request.respond_with(|request, client| Box::pin(site.reply(request, client))));
+            responses.spawn(request.respond_with(move |request, client| Box::pin(site.clone().reply(request, client))));
             next = requests.recv().await;
         }
     };

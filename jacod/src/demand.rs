@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use jaco_controlplane::{MeasuredDemand, RouteCounters};
-use jaco_ingress::{Ingress, RouteStats};
+use jaco_data_plane::DataPlane;
+use jaco_ingress::RouteStats;
 use jaco_proto::v1;
 use jaco_runtime::{Runtime, Usage};
 use jaco_state::Store;
@@ -19,7 +20,7 @@ pub(crate) const DEMAND_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) struct DemandMeter {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) measured: Mutex<MeasuredDemand>,
 }
@@ -34,6 +35,7 @@ impl DemandMeter {
     }
 
     pub(crate) async fn measure(&self) {
+        self.data_plane.refresh_stats().await;
         let view = self.store.view();
         self.measured().count_requests(&view, self.counters(), Instant::now());
         let is_needed = self.measured().needs_usage(&view, self.node);
@@ -48,7 +50,7 @@ impl DemandMeter {
 
     /// Reads the ingress statistics lazily, because most nodes have no autoscaled service and never need them.
     fn counters(&self) -> impl Fn(&str) -> Option<RouteCounters> {
-        let stats = LazyCell::new(move || self.ingress.stats());
+        let stats = LazyCell::new(move || self.data_plane.stats());
         move |route: &str| stats.routes.get(route).map(route_counters)
     }
 }

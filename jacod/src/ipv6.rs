@@ -39,16 +39,15 @@ pub(crate) fn listener_address(configured: SocketAddr, wants_ipv6: bool) -> Sock
     }
 }
 
-/// Returns the addresses that a listener kept from an earlier run may be bound to, for this configured address.
-/// `wants_ipv6` is `None` until the cluster's default is known.
-pub(crate) fn matching_addresses(configured: SocketAddr, wants_ipv6: Option<bool>) -> Vec<SocketAddr> {
+/// Returns the addresses at which retained listeners still match the configured address.
+pub(crate) fn matching_addresses(configured: SocketAddr, wants_ipv6: bool) -> Vec<SocketAddr> {
     let dual_stack_address = dual_stack(configured);
     match wants_ipv6 {
-        Some(false) => vec![configured],
-        Some(true) if is_free_for_ipv6(dual_stack_address) => vec![dual_stack_address],
+        false => vec![configured],
+        true if is_free_for_ipv6(dual_stack_address) => vec![dual_stack_address],
         // Keep an IPv4-only listener while the port is unavailable for IPv6: closing it would refuse connections for no
         // benefit.
-        Some(true) | None => vec![configured, dual_stack_address],
+        true => vec![configured, dual_stack_address],
     }
 }
 
@@ -70,22 +69,19 @@ mod tests {
         let [all, one]: [SocketAddr; 2] = ["0.0.0.0:0", "127.0.0.1:0"].map(|text| text.parse().unwrap());
         assert_eq!([listener_address(all, false), listener_address(one, true)], [all, one]);
         assert_eq!(listener_address(all, true).is_ipv6(), host_has_ipv6());
-        assert_eq!(
-            (matching_addresses(all, Some(false)), matching_addresses(all, None)),
-            (vec![all], vec![all, dual_stack(all)])
-        );
+        assert_eq!(matching_addresses(all, false), [all]);
     }
 
     #[test]
     fn retained_ipv4_listener_is_replaced_only_if_the_port_is_free_for_ipv6() {
         let kept = TcpListener::bind("0.0.0.0:0").unwrap();
         let narrow = kept.local_addr().unwrap();
-        assert_eq!(matching_addresses(narrow, Some(true)).contains(&narrow), !host_has_ipv6());
+        assert_eq!(matching_addresses(narrow, true).contains(&narrow), !host_has_ipv6());
         let _other = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|other| {
             other.set_only_v6(true)?;
             other.bind(&dual_stack(narrow).into())?;
             other.listen(1).map(|()| other)
         });
-        assert!(matching_addresses(narrow, Some(true)).contains(&narrow));
+        assert!(matching_addresses(narrow, true).contains(&narrow));
     }
 }

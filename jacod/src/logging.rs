@@ -70,6 +70,16 @@ pub(crate) fn start_for_helper(config: &Config) -> Result<(), anyhow::Error> {
     Ok(subscriber.try_init()?)
 }
 
+/// Initializes logging for the data plane process. Returns a function that sets the level by its name.
+pub(crate) fn start_for_data_plane() -> Result<impl Fn(&str) + Send + Sync, anyhow::Error> {
+    let outputs = RepeatFilter::default().and_then(output()?);
+    let (subscriber, handle) = filtered(outputs.boxed(), filter(LogLevel::Info, false));
+    subscriber.try_init()?;
+    Ok(move |name: &str| {
+        let _best_effort = LogLevel::parse(name).map(|level| handle.reload(filter(level, false)));
+    })
+}
+
 fn output() -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
     Ok(match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
         Target::Journal => Journal::open()?.boxed(),

@@ -1,7 +1,7 @@
 //! Runs `jacod`, the JACO node daemon.
 //!
-//! The daemon contains the control plane, the scheduler, the component that runs containers through Docker, and the
-//! ingress.
+//! The daemon contains the control plane, the scheduler, and the component that runs containers through Docker. The same
+//! binary also runs the data plane and several helpers, each as a hidden subcommand.
 
 mod allocator;
 mod backups;
@@ -13,6 +13,7 @@ mod containers;
 mod daemon;
 mod dashboard_site;
 mod data_dir;
+mod data_plane;
 mod demand;
 mod diagnostics;
 mod disks;
@@ -126,6 +127,11 @@ enum Command {
     /// Run the daemon's network operations that require root.
     #[command(hide = true)]
     NetworkHelper,
+    /// Serve the ingress, published ports and DNS.
+    ///
+    /// The daemon starts this command.
+    #[command(hide = true)]
+    DataPlane,
     /// Read and write files for the daemon, inside a container.
     #[command(hide = true)]
     FilesHelper,
@@ -204,6 +210,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Command::VerifyBackup(arguments) => return Ok(finish(verify_backup::run(arguments), arguments.json)),
         Command::CleanNetwork => network::commands::clean(&config()?)?,
         Command::NetworkHelper => network::commands::helper(&config()?)?,
+        Command::DataPlane => data_plane::run()?,
         Command::Guard(arguments) => fencing::guard(arguments)?,
         Command::FilesHelper => jaco_file_copy::helper::serve(std::io::stdin().lock(), raw_output()?)?,
         Command::ResticHelper { connect: true } => jaco_backup::helper::connect(std::io::stdin(), raw_output()?)?,

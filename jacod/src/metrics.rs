@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jaco_consensus::{Observer, ReplicatedStore};
 use jaco_controlplane::Scheduling;
-use jaco_ingress::Ingress;
+use jaco_data_plane::DataPlane;
 use jaco_problems::{ProblemDetector, Selection};
 use jaco_runtime::Runtime;
 use jaco_state::{Clock, Store, SystemClock};
@@ -87,7 +87,7 @@ pub(crate) struct Sources {
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) scheduling: Scheduling,
     pub(crate) runtime: Arc<Runtime>,
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) detector: Arc<ProblemDetector>,
     /// Returns the free space on the data directory's disk, in bytes.
     pub(crate) free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
@@ -105,6 +105,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     ready: Arc<AtomicBool>,
     runtime: Arc<Runtime>,
+    data_plane: Arc<DataPlane>,
     detector: Arc<ProblemDetector>,
     replicated_store: ReplicatedStore,
     pub(crate) replicas: ReplicaScraper,
@@ -130,8 +131,9 @@ impl Metrics {
         );
         let (ready, detector) = (Arc::clone(&sources.ready), Arc::clone(&sources.detector));
         let (runtime, replicated_store) = (Arc::clone(&sources.runtime), sources.replicated_store.clone());
+        let data_plane = Arc::clone(&sources.data_plane);
         registry.register_collector(Box::new(ComponentMetrics(sources)));
-        Metrics { registry, ready, runtime, detector, replicated_store, replicas: ReplicaScraper::new() }
+        Metrics { registry, ready, runtime, data_plane, detector, replicated_store, replicas: ReplicaScraper::new() }
     }
 
     /// Serves requests on the listener until `context` stops.
@@ -180,6 +182,7 @@ impl Metrics {
         )));
         let findings = self.detector.detect(&self.replicated_store.view(), Selection::default()).await;
         measured.register_collector(Box::new(problems::Problems(findings.into_visible().collect())));
+        self.data_plane.refresh_stats().await;
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;
         encode(&mut text, &measured).map(|()| text)
@@ -228,7 +231,14 @@ impl Collector for ComponentMetrics {
         if let Some(free) = (self.0.free_bytes)() {
             gauge(&mut encoder, "disk_free_bytes", "Free space on the disk that holds the data directory", free)?;
         }
-        ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
+        ingress::ingress(&mut encoder, &self.0.data_plane.stats())?;
+        let draining = self.0.data_plane.draining_processes() as u64;
+        gauge(
+            &mut encoder,
+            "data_plane_draining",
+            "Replaced data plane processes that still have connections",
+            draining,
+        )?;
         let view = self.0.replicated_store.view();
         let now_ms = SystemClock::new().now_ms();
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;

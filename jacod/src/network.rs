@@ -1,4 +1,4 @@
-//! Builds the node's networking, and exposes its connectivity checks to the API.
+//! Exposes the node's routing and its connectivity checks to the API.
 
 pub(crate) mod commands;
 
@@ -6,44 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_api::NodeNetwork;
-use jaco_ingress::Ingress;
-use jaco_network::{DeviceKind, Discovery, Options, Outcome, PeerCheck};
+use jaco_data_plane::DataPlane;
+use jaco_network::{DeviceKind, Discovery, Outcome, PeerCheck};
 use jaco_proto::v1::{self, check_mesh_response::Device};
 use jaco_runtime::{NetworkProblem, Networks};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{DISK_PRESSURE_DETAIL, ErrorCode, MeshPeer, Node, NodeId, NodeStatus, UserError};
 
 use crate::certificates::ROUTES_TIMEOUT;
-use crate::config::Config;
-use crate::sockets::RetainedDns;
-
-pub(crate) fn build(
-    config: &Config,
-    store: Arc<dyn Store>,
-    node: NodeId,
-    ingress: &Ingress,
-    dns: Arc<RetainedDns>,
-) -> Discovery {
-    Discovery::new(Options {
-        engine: config.engine(),
-        store,
-        node,
-        data_dir: config.data_dir.clone(),
-        helper_socket: config.helper_socket(),
-        mesh_port: config.wg_port,
-        mesh_offload: config.mesh_offload,
-        dns_port: config.dns_port,
-        dns_sockets: Box::new(move || dns.sockets()),
-        dns_forwarders: config.dns_forwarders.clone(),
-        dns_forwarder_timeout: config.dns_forwarder_timeout,
-        unavailable_ports: ingress.unavailable_ports(),
-        pings: ingress.pings(),
-    })
-}
 
 pub(crate) struct LocalNetwork {
     pub(crate) discovery: Arc<Discovery>,
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
 }
@@ -98,13 +72,16 @@ impl NodeNetwork for LocalNetwork {
 
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            tokio::time::timeout(ROUTES_TIMEOUT, self.ingress.until_applied(index)).await.unwrap_or_default()
+            tokio::time::timeout(ROUTES_TIMEOUT, self.data_plane.until_applied(index)).await.unwrap_or_default()
         })
     }
 
     fn withdraw(&self, container_id: String, timeout: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            tokio::join!(self.ingress.withdraw_remote(&container_id, timeout), self.discovery.withdraw(&container_id));
+            tokio::join!(
+                self.data_plane.withdraw_remote(&container_id, timeout),
+                self.discovery.withdraw(&container_id)
+            );
         })
     }
 }

@@ -7,6 +7,7 @@ use jaco_network::NETWORK_LOOPS;
 /// The task that reconciles desired replicas with deployments.
 pub(crate) const SCHEDULER: &str = "scheduler";
 pub(crate) const RUNTIME: &str = "runtime";
+pub(crate) const DATA_PLANE: &str = "data-plane";
 pub(crate) const ROUTES: &str = "ingress-routes";
 pub(crate) const PORTS: &str = "ingress-ports";
 pub(crate) const API: &str = "api";
@@ -52,6 +53,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
         RUNTIME,
         NETWORK_LOOPS,
         ROUTES,
+        DATA_PLANE,
         PORTS,
         METRICS,
         REVOCATIONS,

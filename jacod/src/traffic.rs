@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_controlplane::PeerRouting;
-use jaco_ingress::{Ingress, WithdrawalResult};
+use jaco_data_plane::DataPlane;
 use jaco_network::Discovery;
 use jaco_runtime::Traffic;
 use jaco_state::BoxFuture;
 
 pub(crate) struct ClusterTraffic {
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) peers: PeerRouting,
 }
@@ -19,11 +19,11 @@ pub(crate) struct ClusterTraffic {
 impl Traffic for ClusterTraffic {
     fn withdraw(&self, container_id: String, timeout: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let local = self.ingress.withdraw_local(&container_id, timeout);
+            let local = self.data_plane.withdraw_local(&container_id, timeout);
             let remote = self.peers.withdraw(&container_id, timeout);
-            let (local, (), ()) = tokio::join!(local, remote, self.discovery.withdraw(&container_id));
+            let (left, (), ()) = tokio::join!(local, remote, self.discovery.withdraw(&container_id));
             self.discovery.await_callers(&container_id).await;
-            if let WithdrawalResult::InFlight(left) = local {
+            if left > 0 {
                 tracing::info!(container = %container_id, left, "drain timed out; stopping the container with requests in flight");
             }
         })

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use jaco_ingress::{Ingress, RequestStats, RouteStats};
+use jaco_data_plane::DataPlane;
+use jaco_ingress::{RequestStats, RouteStats};
 use jaco_problems::{DiskForecasters, RecentResponses};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
@@ -33,7 +34,7 @@ pub(crate) struct Sampler {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) runtime: Arc<Runtime>,
-    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) engine: Arc<DockerEngine>,
     pub(crate) data_dir: PathBuf,
 }
@@ -60,7 +61,7 @@ impl Sampler {
 
     async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut period = UsagePeriod::default();
-        let mut route_stats = (Instant::now(), self.ingress.stats().routes);
+        let mut route_stats = (Instant::now(), self.data_plane.stats().routes);
         let mut recent_responses = RecentResponses::default();
         let mut disk_watches = DiskForecasters::default();
         // This reading starts the first sampling period, which would otherwise have no sample and lose its requests.
@@ -70,8 +71,9 @@ impl Sampler {
             let now_ms = self.clock.now_ms();
             let end_ms = next_sample_ms(now_ms);
             sleep(Duration::from_millis(end_ms - now_ms)).await;
+            self.data_plane.refresh_stats().await;
             let (previous_at, previous_stats) =
-                std::mem::replace(&mut route_stats, (Instant::now(), self.ingress.stats().routes));
+                std::mem::replace(&mut route_stats, (Instant::now(), self.data_plane.stats().routes));
             let usage = self.runtime.usage_in(&mut period).await;
             let EngineInfo { data_root, layer_root, ignored_limits } = engine.borrow().clone();
             let data_dir = self.data_dir.clone();

@@ -68,6 +68,8 @@ fn install(prefix: &str, libraries: &str) {
     let units = [
         "jaco.service",
         "jaco.socket",
+        "jaco-data-plane@.service",
+        "jaco-data-plane.socket",
         "jaco-guard.service",
         "jaco-guard.socket",
         "jaco-network.service",
@@ -88,6 +90,7 @@ fn install(prefix: &str, libraries: &str) {
 
     let commands = [
         ("jaco.service", "jacod"),
+        ("jaco-data-plane@.service", "jacod data-plane"),
         ("jaco-guard.service", "jacod guard --dir /run/jaco/guard"),
         ("jaco-network.service", "jacod network-helper"),
         ("jaco-upgrade.service", "jaco upgrade-helper"),

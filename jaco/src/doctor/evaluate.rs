@@ -188,7 +188,9 @@ fn port(port: &Port, config: &Config) -> Check {
         PortUser::Free => ok(&name, "free"),
         // The list may include systemd next to jacod. systemd also holds the daemon's sockets, so that connections are
         // not refused while the daemon restarts.
-        PortUser::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),
+        PortUser::Processes(names) if names.iter().any(|name| name == "jacod" || name == "jaco-data-plane") => {
+            ok(&name, "in use by jacod")
+        }
         PortUser::Processes(names) if names.iter().all(|name| name == "systemd") => failed(
             &name,
             result,

@@ -26,7 +26,9 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORD_BYTES: usize = 1024;
 
 /// The units that a package installs.
-const UNITS: [&str; 8] = [
+const UNITS: [&str; 10] = [
+    "jaco-data-plane.socket",
+    "jaco-data-plane@.service",
     "jaco-guard.service",
     "jaco-guard.socket",
     "jaco-network.service",

@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net};
-use jaco_ingress::AccessLogOptions;
+use jaco_ingress::AccessLogTarget;
 use jaco_types::{Node, PublicName};
 
-use super::LogLevel;
+use super::{AccessLog, LogLevel};
 
 pub(super) fn public_names(texts: &[String]) -> Result<Vec<PublicName>, String> {
     if texts.len() > Node::MAX_PUBLIC_NAMES {
@@ -127,11 +127,11 @@ pub(super) fn address_range(text: &str) -> Result<IpNet, String> {
         .map_err(|_| format!("{text:?} is not an IP address or a CIDR range (example: 10.0.0.0/24)"))
 }
 
-pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLogOptions>, String> {
+pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLog>, String> {
     match text {
         "off" => Ok(None),
-        "journal" => Ok(Some(AccessLogOptions { file: None, with_query })),
-        path if path.starts_with('/') => Ok(Some(AccessLogOptions { file: Some(path.into()), with_query })),
+        "journal" => Ok(Some(AccessLog { target: AccessLogTarget::Stdout, with_query })),
+        path if path.starts_with('/') => Ok(Some(AccessLog { target: AccessLogTarget::File(path.into()), with_query })),
         _ => Err(format!("{text:?} must be off, journal, or an absolute path such as /var/log/jaco/access.log")),
     }
 }

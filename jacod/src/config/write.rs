@@ -1,5 +1,7 @@
 //! Serializes a [`Config`] as the contents of a `jacod.yaml`.
 
+use jaco_ingress::AccessLogTarget;
+
 use super::Config;
 use super::file::{Dns, File};
 use super::log_export::LogExport;
@@ -41,10 +43,10 @@ pub(super) fn to_yaml(config: &Config) -> String {
         acme_ca_root: config.acme_ca_root.clone(),
         acme_dns_hook: config.acme_dns_hook.clone(),
         trusted_proxies: config.trusted_proxies.iter().map(ToString::to_string).collect(),
-        access_log: match config.access_log.as_ref().map(|log| &log.file) {
+        access_log: match config.access_log.as_ref().map(|log| &log.target) {
             None => "off".to_owned(),
-            Some(None) => "journal".to_owned(),
-            Some(Some(file)) => file.display().to_string(),
+            Some(AccessLogTarget::Stdout) => "journal".to_owned(),
+            Some(AccessLogTarget::File(file)) => file.display().to_string(),
         },
         access_log_query: config.access_log.as_ref().is_some_and(|log| log.with_query),
         metrics_addr: config.metrics_addr.to_string(),

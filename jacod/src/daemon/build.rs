@@ -16,17 +16,17 @@ use super::process::Process;
 use crate::metrics::CommitLatency;
 use crate::trust::Trust;
 
-/// Starts the ingress, opens the store, and wires up all other components.
-pub(super) async fn build(process: &mut Process) -> anyhow::Result<Cycle> {
+/// Connects to the data plane, opens the store, and wires up all other components.
+pub(super) async fn build(process: &Process) -> anyhow::Result<Cycle> {
     let config = process.config.clone();
     let node_id = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
     let trust = Trust::load(&config.data_dir)?;
-    let frontend = frontend::start(process, node_id, trust.as_ref())?;
+    let frontend = frontend::start(process, node_id, trust.as_ref()).await?;
 
     let membership = trust.map(|trust| Membership::new(node_id, trust)).transpose()?;
     let commits = CommitLatency::new();
     let base = base::open(config, node_id, membership.as_ref(), &commits).await?;
-    let node = node::build(base, frontend, membership.as_ref(), &process.dns)?;
+    let node = node::build(base, frontend, membership.as_ref(), &process.sockets)?;
 
     // The problem detector depends on the sandboxes, and the alerts depend on the detector, so the detector is built
     // between the two.

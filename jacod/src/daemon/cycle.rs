@@ -11,14 +11,13 @@ use super::parts::{Base, Parts};
 use super::process::StopSignals;
 use super::tasks;
 use crate::stop_order::STOP_ORDER;
-use crate::{node_address, shutdown, sockets, startup_check};
+use crate::{data_plane, node_address, shutdown, sockets, startup_check};
 
 /// How long the API waits at startup for the node to apply all Raft log entries that it acknowledged before it started.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeouts for tasks to stop, and for the ingress to finish its in-flight requests.
+/// The timeout for all tasks to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
-const INGRESS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cycle ended.
 pub(super) enum CycleEnd {
@@ -135,8 +134,14 @@ impl Cycle {
         Ok(CycleEnd::Stop)
     }
 
-    /// Stops all components in order. Containers keep running, and systemd keeps the ingress sockets open.
-    pub(super) async fn stop(self, is_last_cycle: bool) {
+    /// Stops all components in order, after a cycle that ended with `outcome`. Containers keep running.
+    pub(super) async fn stop(self, outcome: &anyhow::Result<CycleEnd>) {
+        let is_last_cycle = matches!(outcome, Ok(CycleEnd::Stop) | Err(_));
+        let closes_ports = match outcome {
+            Ok(CycleEnd::Stop) => !data_plane::take_restart_marker(&self.parts.base.config),
+            Ok(CycleEnd::Removed { .. }) => true,
+            Ok(CycleEnd::Rebuild | CycleEnd::CheckFailed { .. }) | Err(_) => false,
+        };
         let Base { replicated_store, supervisor, .. } = &self.parts.base;
         if is_last_cycle {
             sockets::notify(&[NotifyState::Stopping]);
@@ -149,9 +154,11 @@ impl Cycle {
         if !report.aborted.is_empty() {
             tracing::warn!(tasks = ?report.aborted, "tasks did not stop in time");
         }
-        self.parts.frontend.ingress.stop(INGRESS_STOP_TIMEOUT).await;
+        if closes_ports && let Err(error) = data_plane::stop(&self.parts.base.config).await {
+            tracing::warn!("{error:#}");
+        }
         replicated_store.shutdown().await;
-        // This comes last, because containers need DNS and the userspace WireGuard device until the next process takes
+        // This comes last, because containers need the userspace WireGuard device until the next process takes
         // over.
         self.parts.workload.discovery.close();
         tracing::info!(

@@ -11,10 +11,11 @@ use jaco_builds::Builder;
 use jaco_client::NodeClient;
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{Deployments, Enrollment, Scheduling, SessionTable};
+use jaco_data_plane::DataPlane;
 use jaco_image_store::Images;
-use jaco_ingress::Ingress;
+use jaco_ingress::RouteFeed;
 use jaco_logs::Logs;
-use jaco_network::Discovery;
+use jaco_network::{Discovery, ResolverLink};
 use jaco_problems::ProblemDetector;
 use jaco_project_store::Blobs;
 use jaco_proto::v1;
@@ -34,9 +35,9 @@ use crate::metrics::{ApplyDuration, Metrics, Revocations};
 use crate::other_nodes::OtherDaemons;
 use crate::stored_logs::LocalLogs;
 use crate::trust::Trust;
-use crate::{dashboard_site, failed_requests};
+use crate::{dashboard_site, data_plane, failed_requests};
 
-/// All components behind the API. Only the ingress and the store run without a supervised task.
+/// All components behind the API. Only the store runs without a supervised task.
 pub(super) struct Parts {
     pub(super) base: Base,
     pub(super) control_plane: ControlPlane,
@@ -68,9 +69,13 @@ pub(super) struct Base {
     pub(super) removed: CancellationToken,
 }
 
-/// The ingress, and the channels through which it passes requests to the daemon.
+/// The data plane, the sources of its tables, and the channels through which it passes requests to the daemon.
 pub(super) struct Frontend {
-    pub(super) ingress: Arc<Ingress>,
+    pub(super) data_plane: Arc<DataPlane>,
+    /// `None` until the node is part of a cluster.
+    pub(super) connection: Option<Arc<data_plane::Connection>>,
+    pub(super) routes: Arc<RouteFeed>,
+    pub(super) resolver: ResolverLink,
     pub(super) failed_requests: failed_requests::Queue,
     pub(super) dashboard_requests: dashboard_site::Queue,
     /// Accepts the requests for sandboxes.

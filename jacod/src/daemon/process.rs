@@ -5,30 +5,25 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use jaco_consensus::DataDirLock;
-use jaco_ingress::Scheme;
+use jaco_data_plane::Sockets;
 use jaco_state::{Clock, SystemClock};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::logging::Logging;
-use crate::sockets::{Inherited, RetainedDns, RetainedPorts};
+use crate::sockets::Inherited;
 use crate::watchdog::Watchdog;
-use crate::{data_dir, ipv6};
+use crate::{data_dir, data_plane};
 
 /// State that outlives a daemon cycle.
 pub(super) struct Process {
     pub(super) config: Config,
     pub(super) logging: Arc<Logging>,
-    pub(super) inherited: Inherited,
-    /// The sockets of published ports, retained across cycles.
-    pub(super) ports: Arc<RetainedPorts>,
-    pub(super) dns: Arc<RetainedDns>,
+    /// The data plane's listening sockets.
+    pub(super) sockets: Arc<Sockets>,
     pub(super) control: std::os::unix::net::UnixListener,
     pub(super) listeners: Listeners,
-    /// The ingress's HTTP listeners, once it has run. They stay open between cycles, so that no connection is refused.
-    pub(super) http: Vec<std::net::TcpListener>,
-    pub(super) https: Vec<std::net::TcpListener>,
     /// Retained across cycles, because a signal that arrives between two cycles must not be lost.
     pub(super) signals: StopSignals,
     pub(super) watchdog: Watchdog,
@@ -53,26 +48,13 @@ impl Process {
         let control = inherited.control(&config.unix_socket)?;
         control.set_nonblocking(true)?;
         let listeners = Listeners::bind(&config)?;
-        let http = inherited.http(Scheme::Http, &ipv6::matching_addresses(config.http_addr, config.ipv6));
-        let https = inherited.http(Scheme::Https, &ipv6::matching_addresses(config.https_addr, config.ipv6));
-        let dns = Arc::new(inherited.dns(config.dns_port));
+        let sockets = Arc::new(inherited.into_data_plane_sockets());
+        // A release without a data plane leaves the marker behind.
+        data_plane::take_restart_marker(&config);
         let signals =
             StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
         let logging = Arc::new(logging);
         let watchdog = Watchdog::start();
-        Ok(Process {
-            config,
-            logging,
-            inherited,
-            ports: Arc::default(),
-            dns,
-            control,
-            listeners,
-            http,
-            https,
-            signals,
-            watchdog,
-            _lock: lock,
-        })
+        Ok(Process { config, logging, sockets, control, listeners, signals, watchdog, _lock: lock })
     }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use jaco_consensus::{Options as StoreOptions, ReplicatedStore};
 use jaco_controlplane::Scheduling;
-use jaco_ingress::{Ingress, RouteStats, Stats};
+use jaco_data_plane::{Channels, DataPlane};
+use jaco_ingress::{RouteStats, Stats};
 use jaco_network::Discovery;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage};
 use jaco_state::{Store, Transaction};
@@ -34,7 +35,15 @@ async fn names_types_and_labels() {
     let folder = tempfile::tempdir().unwrap();
     let store = ReplicatedStore::open(StoreOptions::new(folder.path(), NODE)).await.unwrap();
     store.initialize(cluster_meta(), one_of_each_record()).await.unwrap();
-    let ingress = Arc::new(Ingress::start(jaco_ingress::Options::new(Vec::new())).unwrap());
+    let channels = Channels {
+        sockets: Arc::default(),
+        routes: tokio::sync::watch::channel(None).1,
+        resolver: Default::default(),
+        failed_requests: crate::failed_requests::queue().0,
+        dashboard: crate::dashboard_site::queue().0,
+        log_level: Box::new(String::new),
+    };
+    let data_plane = Arc::new(DataPlane::new(folder.path().join("data-plane"), channels));
     let supervisor = Supervisor::new();
     supervisor.spawn_service("idle", OnExit::StopNode, |context: TaskContext| async move {
         context.shutdown.cancelled().await;
@@ -43,8 +52,8 @@ async fn names_types_and_labels() {
     let metrics = Metrics::new(Sources {
         replicated_store: store.clone(),
         scheduling: Scheduling::new(Arc::new(store.clone())),
-        runtime: Arc::new(runtime_without_engine(folder.path(), &store, &ingress)),
-        ingress: Arc::clone(&ingress),
+        runtime: Arc::new(runtime_without_engine(folder.path(), &store, &data_plane)),
+        data_plane,
         supervisor: supervisor.clone(),
         commits: CommitLatency::new(),
         applies: ApplyDuration::new(),
@@ -62,7 +71,6 @@ async fn names_types_and_labels() {
     let served = metrics.text().await.unwrap();
     let under_load = text_under_load(&store);
     supervisor.stop(&[], Duration::from_secs(5)).await;
-    ingress.stop(Duration::from_secs(5)).await;
     store.shutdown().await;
     // Check that this node serves every documented metric. Otherwise, a metric that needs a certain record in the
     // cluster state would be missing from `metrics.txt` unnoticed.
@@ -98,7 +106,7 @@ fn one_of_each_record() -> Transaction {
 }
 
 /// No loop is started, and nothing listens on the sockets in `folder`.
-fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingress) -> Runtime {
+fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, data_plane: &DataPlane) -> Runtime {
     let engine = Arc::new(DockerEngine::new(folder.join("docker.sock").display().to_string()));
     let discovery = Discovery::new(jaco_network::Options {
         engine: engine.clone(),
@@ -109,11 +117,10 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingr
         mesh_port: 0,
         mesh_offload: false,
         dns_port: 0,
-        dns_sockets: Box::new(|| unreachable!("the resolver is not started")),
-        dns_forwarders: Vec::new(),
-        dns_forwarder_timeout: Duration::ZERO,
-        unavailable_ports: ingress.unavailable_ports(),
-        pings: ingress.pings(),
+        bind_dns: Box::new(|| unreachable!("the resolver is not started")),
+        resolver: Default::default(),
+        unavailable_ports: data_plane.unavailable_ports(),
+        pings: Default::default(),
     });
     Runtime::new(jaco_runtime::Options::new(engine, Arc::new(store.clone()), Arc::new(discovery), NODE))
 }

@@ -6,6 +6,7 @@ use anyhow::Context;
 use jaco_network::{DnsSockets, remove_from_host, serve_helper};
 
 use crate::config::Config;
+use crate::data_plane;
 use crate::sockets::Inherited;
 
 /// A socket-activated helper exits after this long without a request. This is longer than the daemon's resync interval.
@@ -22,6 +23,9 @@ pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
 }
 
 pub(crate) fn clean(config: &Config) -> anyhow::Result<()> {
+    // A daemon that has crashed leaves its data plane running.
+    block_on(jaco_data_plane::stop_orphans(&data_plane::directory(config)))
+        .context("cannot stop the data plane; run this command as root")?;
     // Bind the DNS port as a lock: a daemon that manages this host's network holds it.
     let port = config.dns_port;
     let _lock = DnsSockets::bind(port)

@@ -6,13 +6,15 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::SystemTime;
 
+use arc_swap::ArcSwap;
 use http::Request;
 use http::header::{HOST, USER_AGENT};
 use serde::Serialize;
@@ -23,11 +25,38 @@ const MAX_FIELD_BYTES: usize = 1024;
 /// At this size, the file is rotated to `<name>.1`, so that clients cannot fill the disk.
 const MAX_FILE_BYTES: u64 = 128 << 20;
 
-/// The destination and contents of the access log.
+/// Where the access log is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AccessLogTarget {
+    /// Standard output, which systemd passes to the journal.
+    Stdout,
+    /// A file.
+    File(PathBuf),
+}
+
+impl AccessLogTarget {
+    /// Returns the size that the log exceeds only if nothing calls [`AccessLogTarget::open`] to rotate it.
+    pub fn max_bytes(&self) -> Option<u64> {
+        matches!(self, AccessLogTarget::File(_)).then_some(2 * MAX_FILE_BYTES)
+    }
+
+    /// Opens the log, after rotating a file that has reached its maximum size.
+    pub fn open(&self) -> io::Result<File> {
+        let AccessLogTarget::File(path) = self else { return Ok(io::stdout().as_fd().try_clone_to_owned()?.into()) };
+        if path.metadata().is_ok_and(|metadata| metadata.len() >= MAX_FILE_BYTES) {
+            std::fs::rename(path, path.with_added_extension("1"))?;
+        }
+        OpenOptions::new().create(true).append(true).mode(0o640).open(path)
+    }
+}
+
+/// The destination and contents of the access log.
+#[derive(Debug)]
 pub struct AccessLogOptions {
-    /// The log file, or `None` for standard output, which systemd passes to the journal.
-    pub file: Option<PathBuf>,
+    /// The open log. [`Ingress::set_access_log`](crate::Ingress::set_access_log) replaces it.
+    pub file: File,
+    /// At this size of the file, lines are dropped.
+    pub max_bytes: Option<u64>,
     /// Whether query strings are logged. They often contain tokens.
     pub with_query: bool,
 }
@@ -54,18 +83,19 @@ pub(crate) struct Line {
 pub(crate) struct AccessLog {
     lines: SyncSender<Box<Line>>,
     with_query: bool,
+    pub(crate) file: Arc<ArcSwap<File>>,
     pub(crate) dropped: Arc<AtomicU64>,
 }
 
 impl AccessLog {
     pub(crate) fn start(options: AccessLogOptions) -> io::Result<Self> {
-        options.file.as_deref().map(open).transpose()?;
         let (lines, queue) = sync_channel(MAX_QUEUED_LINES);
-        let log = AccessLog { lines, with_query: options.with_query, dropped: Arc::default() };
-        let dropped = Arc::clone(&log.dropped);
+        let AccessLogOptions { file, max_bytes, with_query } = options;
+        let (file, dropped) = (Arc::new(ArcSwap::from_pointee(file)), Arc::default());
+        let log = AccessLog { lines, with_query, file: Arc::clone(&file), dropped: Arc::clone(&dropped) };
         std::thread::Builder::new()
             .name("access-log".to_owned())
-            .spawn(move || write_all(&queue, options.file.as_deref(), &dropped))?;
+            .spawn(move || write_all(&queue, &file, max_bytes, &dropped))?;
         Ok(log)
     }
 
@@ -94,24 +124,14 @@ impl AccessLog {
     }
 }
 
-fn write_all(queue: &Receiver<Box<Line>>, file: Option<&Path>, dropped: &AtomicU64) {
+fn write_all(queue: &Receiver<Box<Line>>, file: &ArcSwap<File>, max_bytes: Option<u64>, dropped: &AtomicU64) {
     while let Ok(first) = queue.recv() {
         let batch: Vec<_> = std::iter::once(first).chain(queue.try_iter().take(255)).collect();
         let text: String = batch.iter().filter_map(|line| Some(serde_json::to_string(line).ok()? + "\n")).collect();
-        let written = match file {
-            Some(path) => open(path).and_then(|mut file| file.write_all(text.as_bytes())),
-            None => io::stdout().write_all(text.as_bytes()),
-        };
-        if written.is_err() {
+        let mut file = &*file.load_full();
+        let is_full = max_bytes.is_some_and(|max| file.metadata().is_ok_and(|metadata| metadata.len() >= max));
+        if is_full || file.write_all(text.as_bytes()).is_err() {
             dropped.fetch_add(batch.len() as u64, Relaxed);
         }
     }
-}
-
-/// Opens the log file. It is reopened for each batch, so logrotate may move it at any time.
-fn open(path: &Path) -> io::Result<File> {
-    if path.metadata().is_ok_and(|metadata| metadata.len() >= MAX_FILE_BYTES) {
-        std::fs::rename(path, path.with_added_extension("1"))?;
-    }
-    OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }

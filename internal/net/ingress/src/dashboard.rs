@@ -37,18 +37,19 @@ impl DashboardRequest {
         (DashboardRequest { request, client, responder }, receiver)
     }
 
-    /// Calls `handle` with the request and the client address, and sends the response. Returns when the client has
-    /// received the complete response or has disconnected.
+    /// Calls `handle` with the request and the client address, and sends its response, or 503 if it returns none.
+    /// Returns when the client has received the complete response or has disconnected.
     pub async fn respond_with<B, F>(self, handle: impl FnOnce(Request<Bytes>, IpAddr) -> F)
     where
         B: Body<Data = Bytes>,
-        F: Future<Output = Response<B>>,
+        F: Future<Output = Option<Response<B>>>,
     {
         let DashboardRequest { request, client, mut responder } = self;
-        let (head, body) = tokio::select! {
-            response = handle(request, client) => response.into_parts(),
-            () = responder.closed() => return,
+        let response = tokio::select! {
+            response = handle(request, client) => response,
+            () = responder.closed() => None,
         };
+        let Some((head, body)) = response.map(Response::into_parts) else { return };
         let (sender, chunks) = mpsc::channel(1);
         if responder.send(Response::from_parts(head, chunks)).is_ok() {
             tokio::select! {

@@ -6,11 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use jaco_types::{DeploymentName, ServiceName};
+use serde::{Deserialize, Serialize};
 
 const MAX_REPORTS_PER_SECOND: u32 = 10;
 
 /// A routed request with a response status of 500 or higher.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedRequest {
     /// When the response started.
     pub time: SystemTime,

@@ -9,7 +9,8 @@
 //! HTTP is served by [`Options::workers`] threads. Each has its own current-thread Tokio runtime, its own keep-alive
 //! connections to upstreams (the replicas' containers) and, except for some inherited sockets, its own listening
 //! sockets. The threads share only the table, the limits and the counters, so they rarely wait for each other. One
-//! additional thread of the same kind serves the published ports. None of this runs on the daemon's own runtime.
+//! additional thread of the same kind serves the published ports. All of this runs in the data plane
+//! process (`jaco_data_plane`). Only [`RouteFeed`], which renders the tables, runs in the daemon.
 //!
 //! # Invariants
 //!
@@ -28,7 +29,7 @@
 //! # Tasks
 //!
 //! Each thread owns its runtime, and the runtime owns every task spawned on it. [`Ingress::stop`] stops them within a
-//! deadline. The caller runs only [`Ingress::route_loop`].
+//! deadline.
 
 mod access_log;
 mod client;
@@ -50,17 +51,17 @@ mod stats;
 mod upstream;
 mod worker;
 
-pub use access_log::AccessLogOptions;
+pub use access_log::{AccessLogOptions, AccessLogTarget};
 pub use dashboard::{DashboardRequest, MAX_DASHBOARD_REQUESTS};
 pub use failed_requests::FailedRequest;
 pub use failure_line::{FailureLine, failure_line};
 pub use limits::Limits;
-pub use listen::{HttpListener, Scheme};
+pub use listen::{HttpListener, Scheme, bind_http};
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
 pub use routes::{
-    Backend, Decryptor, Endpoint, H2C_LABEL, PortRule, RouteMatch, RouteRule, Router, Table, TableSecrets,
-    UpstreamProtocol, render,
+    Backend, Decryptor, Endpoint, H2C_LABEL, PortRule, RouteFeed, RouteMatch, RouteRule, Router, Table, TableSecrets,
+    UpstreamProtocol, VersionedTable, render,
 };
 pub use server::{Ingress, StartError, WithdrawalResult};
 pub use stats::{DURATION_BUCKETS_MICROS, RequestStats, RouteStats, Stats};

@@ -7,6 +7,9 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::TcpStream;
 
+/// The default number of threads that serve HTTP.
+pub(crate) const DEFAULT_WORKERS: usize = 2;
+
 /// Number of connections that the kernel queues per socket before it drops new ones. `net.core.somaxconn` caps it.
 const BACKLOG: i32 = 4096;
 
@@ -110,16 +113,9 @@ pub(crate) fn per_worker(http: Vec<HttpListener>, workers: usize) -> io::Result<
     Ok(per_worker)
 }
 
-/// Duplicates each socket exactly once, even if several workers share it.
-pub(crate) fn clone_unique(per_worker: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
-    let mut sockets: Vec<(u64, TcpListener)> = Vec::new();
-    for socket in per_worker.iter().flatten() {
-        let cookie = SockRef::from(socket).cookie()?;
-        if !sockets.iter().any(|(known, _)| *known == cookie) {
-            sockets.push((cookie, socket.try_clone()?));
-        }
-    }
-    Ok(sockets.into_iter().map(|(_, socket)| socket).collect())
+/// Binds the sockets for one address, as [`HttpListener::Bind`] does with the default number of workers.
+pub fn bind_http(address: SocketAddr) -> io::Result<Vec<TcpListener>> {
+    Ok(bind_shared(address, DEFAULT_WORKERS)?.1)
 }
 
 /// Binds one socket per worker. For port 0 the system chooses a port once, and all sockets use it.

@@ -1,19 +1,18 @@
 //! Defines the startup options of an ingress.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
-use jaco_identity::EncryptionSecretKey;
 
 use crate::access_log::AccessLogOptions;
 use crate::dashboard::DashboardRequest;
 use crate::failed_requests::FailedRequest;
 use crate::limits::Limits;
-use crate::listen::HttpListener;
+use crate::listen::{DEFAULT_WORKERS, HttpListener};
 use crate::ports::{NoKeeper, PortKeeper, PortSocket};
-use crate::routes::Decryptor;
+use crate::routes::Table;
 
 /// How to start an [`Ingress`](crate::Ingress).
 #[derive(Debug)]
@@ -32,14 +31,13 @@ pub struct Options {
     pub dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
     /// The address of the sandbox gateway, the daemon's listener for HTTP requests to sandboxes.
     pub gateway: Option<std::net::SocketAddr>,
-    /// Decrypts the secrets in the cluster state. `None` while the node is not in a cluster.
-    pub decryptor: Option<Arc<dyn Decryptor>>,
-    /// Encrypts the secrets in `cache_file`. If `None`, secrets are not cached.
-    pub cache_key: Option<EncryptionSecretKey>,
     /// Number of threads that serve HTTP. 0 is treated as 1.
     pub workers: usize,
-    /// The file for the last known table, `<data_dir>/ingress/cache/routes.json`. If `None`, the table is not cached.
-    pub cache_file: Option<PathBuf>,
+    /// The table that is served until the first [`Ingress::apply`](crate::Ingress::apply). It may be outdated.
+    pub table: Option<Table>,
+    /// If set, the health check fails once the table is older than this; see
+    /// [`Ingress::table_age`](crate::Ingress::table_age).
+    pub max_table_age: Option<Duration>,
     /// Address that published ports listen on.
     pub port_address: IpAddr,
     /// Published port sockets inherited from the previous process. Each is used as soon as a table, including the
@@ -53,7 +51,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the defaults: two workers, no cache, published ports on all IPv4 addresses with no inherited or kept
+    /// Returns the defaults: two workers, no table, published ports on all IPv4 addresses with no inherited or kept
     /// sockets, and default limits.
     pub fn new(http: Vec<HttpListener>) -> Self {
         Options {
@@ -64,10 +62,9 @@ impl Options {
             failed_requests: None,
             dashboard: None,
             gateway: None,
-            decryptor: None,
-            cache_key: None,
-            workers: 2,
-            cache_file: None,
+            workers: DEFAULT_WORKERS,
+            table: None,
+            max_table_age: None,
             port_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             ports: Vec::new(),
             port_keeper: Arc::new(NoKeeper),

@@ -57,6 +57,8 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
         changed.mark_unchanged();
         listeners.reconcile();
         tokio::select! {
+            // A draining process must not open another port.
+            biased;
             () = shared.stop.draining.cancelled() => break,
             _change = changed.changed() => {}
             () = tokio::time::sleep(RETRY_INTERVAL), if !shared.unavailable_ports.borrow().is_empty() => {}

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
@@ -14,6 +14,7 @@ use hyper::upgrade::OnUpgrade;
 
 use crate::client::rates::Subject;
 use crate::routes::path::Target;
+use crate::shared::Shared;
 use crate::upstream::body::RequestBody;
 use attempt::UpstreamResponse;
 use compress::Encoder;
@@ -50,6 +51,9 @@ mod tunnel;
 /// The health check endpoint for load balancers, served for any host.
 const HEALTH_PATH: &str = "/.well-known/jaco/health";
 
+/// The header of the health check response that has the age of the routing table, in seconds.
+const TABLE_AGE: HeaderName = HeaderName::from_static("jaco-table-age");
+
 type Outcome = Result<Response<ResponseBody>, Rejection>;
 
 /// Handles one request. This never fails: if the request cannot be forwarded, the ingress generates the response
@@ -74,6 +78,13 @@ pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<Clien
     response.map(|body| body.with_recorder(recorder))
 }
 
+fn health(shared: &Shared) -> Response<ResponseBody> {
+    let mut response =
+        if shared.is_healthy() { reply::text(StatusCode::OK, "ok\n".into()) } else { Rejection::Unhealthy.response() };
+    response.headers_mut().insert(TABLE_AGE, shared.table_age().as_secs().into());
+    response
+}
+
 async fn route(
     exchange: Arc<Exchange>,
     origin: Origin,
@@ -90,8 +101,7 @@ async fn route(
     let request = Request::from_parts(parts, body);
     // Check this before the Host header, because HAProxy's health check sends none.
     if request.uri().path() == HEALTH_PATH {
-        let can_serve = client.worker.shared.table.load().can_serve && !client.worker.is_draining();
-        return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Rejection::Unhealthy) };
+        return Ok(health(&client.worker.shared));
     }
     let destination = Destination {
         scheme: client.remote.scheme,

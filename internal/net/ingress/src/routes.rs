@@ -4,6 +4,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod compiled;
+mod feed;
 pub(crate) mod live_route;
 pub(crate) mod path;
 pub(crate) mod renderer;
@@ -12,6 +13,7 @@ pub(crate) mod secrets;
 pub(crate) mod section;
 pub(crate) mod table;
 
+pub use feed::{RouteFeed, VersionedTable};
 pub use renderer::render;
 pub use router::{RouteMatch, Router};
 pub use secrets::{Decryptor, TableSecrets};

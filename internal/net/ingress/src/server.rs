@@ -1,19 +1,15 @@
 //! Starts and stops the ingress, and withdraws containers: takes them out of routing before they stop.
 
-mod route_loop;
-
+use std::fs::File;
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
-use std::os::fd::OwnedFd;
-use std::path::PathBuf;
-use std::sync::atomic::Ordering::Relaxed;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use jaco_identity::EncryptionSecretKey;
-use jaco_types::{PingResults, UnavailablePorts};
+use jaco_types::UnavailablePorts;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -24,19 +20,10 @@ use crate::client::accept;
 use crate::listen::{self, Scheme};
 use crate::options::Options;
 use crate::ports;
-use crate::routes::cache;
-use crate::routes::secrets::Decryptor;
 use crate::routes::table::Table;
 use crate::shared::Shared;
 use crate::stats::Stats;
 use crate::worker::Worker;
-
-/// How long to wait for a table that no longer lists a stopping container on another node.
-const REMOTE_TABLE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Like `REMOTE_TABLE_TIMEOUT`, for a local container. Without a leader, that table never arrives, and the container
-/// must still stop.
-const LOCAL_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the ingress failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -44,9 +31,6 @@ pub enum StartError {
     /// An HTTP address is in use, or a socket is unusable.
     #[error("the ingress cannot listen for {} connections", .0.as_str().to_uppercase())]
     Listen(Scheme, #[source] io::Error),
-    /// The access log file cannot be opened.
-    #[error("cannot write to the access log")]
-    AccessLog(#[source] io::Error),
     /// The system could not create a thread or an event queue.
     #[error("the ingress cannot start a worker thread")]
     Thread(#[source] io::Error),
@@ -65,12 +49,6 @@ pub enum WithdrawalResult {
 /// finish.
 pub struct Ingress {
     shared: Arc<Shared>,
-    cache_file: Option<PathBuf>,
-    cache_key: Option<EncryptionSecretKey>,
-    decryptor: Option<Arc<dyn Decryptor>>,
-    /// Raft log index of the cluster state that the active table was rendered from.
-    applied_index: watch::Sender<u64>,
-    sockets: Mutex<Vec<(Scheme, TcpListener)>>,
     threads: Mutex<Vec<ServingThread>>,
     addresses: Vec<SocketAddr>,
 }
@@ -82,48 +60,42 @@ struct ServingThread {
 }
 
 impl Ingress {
-    /// Opens the sockets, loads the cached table, and starts serving it. Blocks briefly, and needs no runtime.
+    /// Opens the sockets and starts serving. Blocks briefly, and needs no runtime.
     pub fn start(options: Options) -> Result<Self, StartError> {
         let workers = options.workers.max(1);
-        let mut sockets = Vec::new();
+        let mut shared = Shared::new(options.limits, workers);
+        let mut addresses = Vec::new();
         let mut by_worker = Vec::from_iter((0..workers).map(|_| Vec::new()));
         for (scheme, listeners) in [(Scheme::Http, options.http), (Scheme::Https, options.https)] {
             let listen_error = |error| StartError::Listen(scheme, error);
             let listeners_by_worker = listen::per_worker(listeners, workers).map_err(listen_error)?;
-            sockets.extend(
-                listen::clone_unique(&listeners_by_worker)
-                    .map_err(listen_error)?
-                    .into_iter()
-                    .map(|socket| (scheme, socket)),
-            );
             for (own, listeners) in by_worker.iter_mut().zip(listeners_by_worker) {
-                own.extend(listeners.into_iter().map(|listener| (scheme, listener)));
+                for listener in listeners {
+                    let address = listener.local_addr().map_err(listen_error)?;
+                    if !addresses.contains(&address) {
+                        addresses.push(address);
+                    }
+                    if scheme == Scheme::Https {
+                        shared.https_port = address.port();
+                    }
+                    own.push((scheme, listener));
+                }
             }
         }
-        let mut shared = Shared::new(options.limits, workers);
         shared.trusted_proxies = options.trusted_proxies;
         shared.failed_requests = options.failed_requests;
         shared.dashboard = options.dashboard;
         shared.gateway = options.gateway;
-        shared.access_log = options.access_log.map(AccessLog::start).transpose().map_err(StartError::AccessLog)?;
-        if let Some((_, socket)) = sockets.iter().find(|(scheme, _)| *scheme == Scheme::Https) {
-            shared.https_port = socket.local_addr().map_err(|error| StartError::Listen(Scheme::Https, error))?.port();
+        shared.max_table_age = options.max_table_age;
+        shared.access_log = options.access_log.map(AccessLog::start).transpose().map_err(StartError::Thread)?;
+        if let Some(table) = &options.table {
+            // Let requests wait for a replica: after a reboot, the WireGuard mesh is not up yet, and this node's
+            // containers are not running.
+            shared.state().registry.mark_starting(table);
+            shared.apply(table);
         }
         let shared = Arc::new(shared);
-        let mut addresses: Vec<SocketAddr> =
-            sockets.iter().filter_map(|(_, socket)| socket.local_addr().ok()).collect();
-        addresses.dedup();
-        let ingress = Ingress {
-            shared: Arc::clone(&shared),
-            cache_file: options.cache_file,
-            cache_key: options.cache_key,
-            decryptor: options.decryptor,
-            applied_index: watch::Sender::new(0),
-            sockets: Mutex::new(sockets),
-            threads: Mutex::default(),
-            addresses,
-        };
-        ingress.load_cache();
+        let ingress = Ingress { shared: Arc::clone(&shared), threads: Mutex::default(), addresses };
         for (index, listeners) in by_worker.into_iter().enumerate() {
             let worker = Arc::new(Worker::new(index, Arc::clone(&shared)));
             ingress.spawn(&format!("ingress-{index}"), move |runtime| {
@@ -179,38 +151,9 @@ impl Ingress {
         Ok(())
     }
 
-    fn load_cache(&self) {
-        let Some(path) = &self.cache_file else { return };
-        match cache::load(path, self.cache_key.as_ref()) {
-            Ok(Some(table)) => {
-                // Let requests wait for a replica: after a reboot, the WireGuard mesh is not up yet, and this node's
-                // containers are not running.
-                self.shared.state().registry.mark_starting(&table);
-                self.shared.apply(&table);
-                tracing::info!(
-                    routes = table.routes.len(),
-                    "serving the last known routes until the cluster state is loaded"
-                );
-            }
-            Ok(None) => {}
-            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "ignoring the route cache"),
-        }
-    }
-
     /// Returns the listening addresses: HTTP first, then HTTPS.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
-    }
-
-    /// Returns duplicates of all sockets for a scheme, to be handed to the service manager or the next process
-    /// ([`HttpListener::Inherited`](crate::HttpListener::Inherited)). While a duplicate is open, connections that
-    /// arrive after [`Ingress::stop`] wait in the socket's queue instead of being refused.
-    pub fn listeners(&self, scheme: Scheme) -> io::Result<Vec<OwnedFd>> {
-        lock(&self.sockets)
-            .iter()
-            .filter(|(own, _)| *own == scheme)
-            .map(|(_, socket)| socket.try_clone().map(OwnedFd::from))
-            .collect()
     }
 
     /// Activates a table. In-flight requests are unaffected. Returns whether the table differs from the previous one.
@@ -251,37 +194,43 @@ impl Ingress {
         }
     }
 
-    /// Withdraws a local container that this node has reported as stopping. First waits for a table without the
-    /// container, because only that table is sure to list its successor. Connections to published ports would otherwise
-    /// fail, because they do not wait for a replica.
-    pub async fn withdraw_local(&self, container: &str, drain_timeout: Duration) -> WithdrawalResult {
-        let _still_listed = timeout(LOCAL_TABLE_TIMEOUT, self.until_unlisted(container)).await;
-        self.withdraw(container, drain_timeout).await
+    /// Undoes the withdrawals of all containers that the active table lists.
+    pub fn restore_withdrawn(&self) {
+        self.shared.state().registry.restore_all();
     }
 
-    /// Withdraws a container that another node has reported as stopping. The table is authoritative: a container that
-    /// it still lists after three seconds stays in routing, because this node may never learn when it is back.
-    pub async fn withdraw_remote(&self, container: &str, drain_timeout: Duration) {
-        if timeout(REMOTE_TABLE_TIMEOUT, self.until_unlisted(container)).await.is_ok() {
-            self.withdraw(container, drain_timeout).await;
+    /// Retries failed connections to remote replicas for the next few seconds. The userspace WireGuard mesh runs in the
+    /// daemon, and drops all packets until the next daemon has started.
+    pub fn expect_mesh_outage(&self) {
+        let until_ms = self.shared.clock.now_ms() + self.shared.limits.replica_wait_timeout.as_millis() as u64;
+        self.shared.mesh_outage_until_ms.store(until_ms, Relaxed);
+        // A request on a pooled connection would wait until the mesh is back, whereas a new connection times out.
+        let upstreams = self.shared.state().registry.all();
+        for upstream in upstreams.iter().filter(|upstream| upstream.key.remote.is_some()) {
+            upstream.clear_pools();
         }
     }
 
-    async fn until_unlisted(&self, container: &str) {
-        let mut changed = self.shared.changed.subscribe();
-        // The sender lives as long as `self`, so the wait cannot fail.
-        while self.shared.state().registry.is_listed(container) && changed.changed().await.is_ok() {}
+    /// Records that the active table is still current.
+    pub fn reset_table_age(&self) {
+        self.shared.table_confirmed_ms.store(self.shared.clock.now_ms(), Relaxed);
     }
 
-    /// Waits until the routing change with this Raft log index is active. The caller sets the timeout.
-    pub async fn until_applied(&self, index: u64) {
-        // The sender lives as long as `self`, so this cannot fail.
-        drop(self.applied_index.subscribe().wait_for(|applied| *applied >= index).await);
+    /// Returns the time since the last [`Ingress::reset_table_age`], or since startup.
+    pub fn table_age(&self) -> Duration {
+        self.shared.table_age()
     }
 
-    /// Returns the sender for the mesh ping results, which the route loop uses to avoid unresponsive nodes.
-    pub fn pings(&self) -> watch::Sender<PingResults> {
-        self.shared.pings.clone()
+    /// Replaces the file of the access log, if that is enabled.
+    pub fn set_access_log(&self, file: File) {
+        if let Some(log) = &self.shared.access_log {
+            log.file.store(Arc::new(file));
+        }
+    }
+
+    /// Completes when a request starts to wait for a service that is scaled to zero, or has started since the last call.
+    pub async fn until_request_waits(&self) {
+        self.shared.request_waits.notified().await;
     }
 
     /// Returns the published ports that cannot be opened on this node, with the reason. The ingress retries them every
@@ -307,13 +256,16 @@ impl Ingress {
         sum
     }
 
+    /// Like [`Ingress::stop`], for when another process accepts from the same sockets. The health check keeps passing.
+    pub async fn hand_over(&self, drain_timeout: Duration) {
+        self.shared.stop.has_successor.store(true, SeqCst);
+        self.stop(drain_timeout).await;
+    }
+
     /// Stops accepting connections, lets in-flight requests finish, and aborts those that remain after `drain_timeout`. Idle
     /// keep-alive connections are closed after half a second. Returns when all threads have exited.
     pub async fn stop(&self, drain_timeout: Duration) {
         let deadline = Instant::now() + drain_timeout;
-        // Close these duplicates of the listening sockets. Otherwise clients could still connect, but no thread would
-        // accept them.
-        lock(&self.sockets).clear();
         self.shared.stop.drain();
         let threads = std::mem::take(&mut *lock(&self.threads));
         for mut serving in threads {

@@ -2,14 +2,15 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebConnector, WebError};
-use jaco_types::{HTTPS_PORT, PingResults, UnavailablePorts};
-use tokio::sync::{Semaphore, watch};
+use jaco_types::{HTTPS_PORT, UnavailablePorts};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::access_log::AccessLog;
@@ -59,7 +60,13 @@ pub(crate) struct Shared {
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
-    pub(crate) pings: watch::Sender<PingResults>,
+    /// Notified when a request starts to wait for a service that is scaled to zero.
+    pub(crate) request_waits: Notify,
+    /// When the daemon last confirmed that the table is current, in milliseconds of the ingress clock.
+    pub(crate) table_confirmed_ms: AtomicU64,
+    pub(crate) max_table_age: Option<Duration>,
+    /// Until this time, a failed connection to a replica is retried, because the WireGuard mesh may be down.
+    pub(crate) mesh_outage_until_ms: AtomicU64,
     pub(crate) stop: ShutdownSignals,
     /// Set once a table from the cluster state is active. Until then, only the cached table can be active.
     confirmed: AtomicBool,
@@ -78,6 +85,8 @@ pub(crate) struct State {
 pub(crate) struct ShutdownSignals {
     /// Set before `draining` is canceled. It is cheap to read on every request.
     pub(crate) is_draining: AtomicBool,
+    /// Set if another process accepts the new connections, so that the node is still healthy.
+    pub(crate) has_successor: AtomicBool,
     /// Accept no new connections, and finish the in-flight requests.
     pub(crate) draining: CancellationToken,
     /// Stop everything immediately.
@@ -119,7 +128,10 @@ impl Shared {
             container_tls: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
-            pings: watch::Sender::default(),
+            request_waits: Notify::new(),
+            table_confirmed_ms: AtomicU64::new(0),
+            max_table_age: None,
+            mesh_outage_until_ms: AtomicU64::new(0),
             stop: ShutdownSignals::default(),
             confirmed: AtomicBool::new(false),
             limits: Arc::new(limits),
@@ -128,6 +140,22 @@ impl Shared {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn table_age(&self) -> Duration {
+        Duration::from_millis(self.clock.now_ms().saturating_sub(self.table_confirmed_ms.load(Ordering::Relaxed)))
+    }
+
+    /// Returns whether a load balancer should send requests to this node.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let is_closing =
+            self.stop.is_draining.load(Ordering::SeqCst) && !self.stop.has_successor.load(Ordering::SeqCst);
+        let is_outdated = self.max_table_age.is_some_and(|max| self.table_age() > max);
+        self.table.load().can_serve && !is_closing && !is_outdated
+    }
+
+    pub(crate) fn expects_mesh_outage(&self) -> bool {
+        self.clock.now_ms() < self.mesh_outage_until_ms.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_trusted_proxy(&self, address: IpAddr) -> bool {

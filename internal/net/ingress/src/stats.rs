@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use serde::{Deserialize, Serialize};
+
 /// Upper bounds of the duration buckets, in microseconds. One additional bucket above them is unbounded.
 pub const DURATION_BUCKETS_MICROS: [u64; 13] =
     [500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 10_000_000];
 
 /// The counters of all workers since startup.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Stats {
     /// Finished requests.
     pub finished: RequestStats,
@@ -33,7 +36,8 @@ pub struct Stats {
 }
 
 /// Counters of finished requests.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RequestStats {
     /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
     pub requests: [u64; 5],
@@ -45,7 +49,8 @@ pub struct RequestStats {
 }
 
 /// Counters of one route.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RouteStats {
     /// Finished requests.
     pub finished: RequestStats,

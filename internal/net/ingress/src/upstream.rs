@@ -130,10 +130,15 @@ impl Upstream {
         self.withdrawn_flag.store(withdrawn, Ordering::SeqCst);
         self.withdrawn.send_replace(withdrawn);
         if withdrawn {
-            for pool in &self.pools {
-                lock(&pool.http1).clear();
-                *lock(&pool.http2) = Http2Pool::default();
-            }
+            self.clear_pools();
+        }
+    }
+
+    /// Closes the idle connections of all workers. In-flight requests are unaffected.
+    pub(crate) fn clear_pools(&self) {
+        for pool in &self.pools {
+            lock(&pool.http1).clear();
+            *lock(&pool.http2) = Http2Pool::default();
         }
     }
 
@@ -275,6 +280,10 @@ impl UpstreamSet {
     pub(crate) fn expects_replica(&self, now_ms: u64) -> bool {
         now_ms < self.starting_until_ms
             || (!self.upstreams.is_empty() && self.upstreams.iter().all(|upstream| upstream.is_withdrawn()))
+    }
+
+    pub(crate) fn has_remote(&self) -> bool {
+        self.upstreams.iter().any(|upstream| upstream.key.remote.is_some())
     }
 
     pub(crate) fn take_by_id(&self, id: u64, now_ms: u64) -> Option<InFlightGuard> {

@@ -120,8 +120,8 @@ impl Discovery {
         }
     }
 
-    /// Stops the DNS resolver and the userspace WireGuard device, which outlive the control loops so that in-flight
-    /// requests can finish. Blocks briefly.
+    /// Stops the userspace WireGuard device, which outlives the control loops so that in-flight requests can finish.
+    /// Blocks briefly.
     pub fn close(&self) {
         self.host.close();
     }

@@ -16,8 +16,6 @@ use jaco_task::SharedPass;
 use jaco_types::ClusterMeta;
 use tokio::sync::watch;
 
-use crate::dns::forward::Forwarder;
-use crate::dns::server::Resolver;
 use crate::dns::table::NameTable;
 use crate::error::IsolationError;
 use crate::firewall::{Attempts, Firewall, FirewallError, Policy};
@@ -28,7 +26,8 @@ use crate::mesh::config::{MeshConfig, Peer};
 use crate::mesh::{DeviceKind, Mesh};
 use crate::netlink::Socket;
 use crate::render::{Zones, render};
-use crate::shared::{Shared, replace};
+use crate::replace::replace;
+use crate::shared::Shared;
 
 /// How long [`Policy::resets_untracked`] stays enabled after a boot. No common conntrack setting expires a connection
 /// sooner.
@@ -59,7 +58,6 @@ struct Drivers {
     mesh: Mesh,
     /// The applied mesh configuration; `None` if the next pass must compare it with the kernel.
     applied: Option<DesiredMesh>,
-    resolver: Option<Resolver>,
     zones: Zones,
     is_closed: bool,
 }
@@ -81,7 +79,6 @@ impl Host {
                 booted_at: None,
                 mesh,
                 applied: None,
-                resolver: None,
                 zones: Zones::default(),
                 is_closed: false,
             }),
@@ -102,7 +99,10 @@ impl Host {
     /// Syncs the host with the current cluster state and local state. Fails if containers would not be isolated.
     pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), IsolationError> {
         let host = Arc::clone(self);
-        self.passes.run(async { tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await? }).await
+        let pass = async { tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await? };
+        let result = self.passes.run(pass).await;
+        self.shared.options.resolver.until_served().await;
+        result
     }
 
     fn pass(&self, drivers: &mut Drivers) -> Result<(), IsolationError> {
@@ -122,12 +122,14 @@ impl Host {
         self.shared.set_local(|local| &mut local.unavailable_ports, options.unavailable_ports.borrow().clone());
         let local = self.shared.local.borrow().clone();
         let rendered = render(&view, cluster, options.node, options.dns_port, &local, &mut drivers.zones);
-        self.names.send_replace(Arc::new(rendered.names));
+        let names = Arc::new(rendered.names);
+        self.names.send_replace(Arc::clone(&names));
         // Binding the resolver's port also prevents a second daemon on this host from overwriting the first one's table
         // and routes.
-        if let Err(error) = self.start_resolver(drivers) {
+        if let Err(error) = (options.bind_dns)() {
             return report(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
+        options.resolver.publish(&names);
         let isolated = report(self.apply_firewall(drivers, rendered.policy).map_err(IsolationError::Firewall));
         // Remove the mesh if the firewall could not be applied. Otherwise, remote containers in any network could reach
         // this node's containers.
@@ -146,17 +148,6 @@ impl Host {
                 Err(error) => tracing::warn!(%error, "cannot bring a bridge up"),
             }
             self.shared.set_local(|local| &mut local.host_routes, host_routes(cluster)?);
-        }
-        Ok(())
-    }
-
-    fn start_resolver(&self, drivers: &mut Drivers) -> io::Result<()> {
-        if !drivers.resolver.as_ref().is_some_and(Resolver::is_running) {
-            let options = &self.shared.options;
-            let forwarder = Forwarder::new(options.dns_forwarders.clone(), options.dns_forwarder_timeout);
-            let sockets = (options.dns_sockets)()?;
-            let tracker = self.shared.dns_responses.clone();
-            drivers.resolver = Some(Resolver::start(sockets, self.names.subscribe(), forwarder, tracker)?);
         }
         Ok(())
     }
@@ -218,11 +209,10 @@ impl Host {
         self.drivers().firewall.as_ref()?.attempts().ok()
     }
 
-    /// Stops the resolver and the userspace WireGuard device. All kernel state remains.
+    /// Stops the userspace WireGuard device. All kernel state remains.
     pub(crate) fn close(&self) {
         let mut drivers = self.drivers();
         drivers.is_closed = true;
-        drivers.resolver = None;
         drivers.firewall = None;
         drivers.mesh.close();
     }

@@ -112,7 +112,7 @@ pub(crate) fn spawn(
     });
     let body = redirects::Pass::new(Arc::clone(shared), Arc::clone(redirector));
     components.spawn(supervisor, fast("network-redirects"), body, async |components, wake| {
-        let responses = on_change(components.shared.dns_responses.resolved.subscribe(), &wake);
+        let responses = on_change(components.shared.options.resolver.tracker.resolved.subscribe(), &wake);
         let reconnections = on_change(components.shared.status.subscribe(), &wake);
         tokio::join!(on_change(components.host.names.subscribe(), &wake), responses, reconnections);
     });

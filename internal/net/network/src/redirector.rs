@@ -107,7 +107,7 @@ fn state_file(shared: &Shared) -> PathBuf {
 impl Redirector {
     pub(crate) fn new(shared: Arc<Shared>, names: watch::Receiver<Arc<NameTable>>) -> Self {
         let saved: Option<ResolvedAddresses> = file::read(&state_file(&shared));
-        shared.dns_responses.resolved.send_replace(saved.clone().unwrap_or_default());
+        shared.options.resolver.tracker.resolved.send_replace(saved.clone().unwrap_or_default());
         Redirector { shared, names, state: Mutex::new(State { saved, ..State::default() }) }
     }
 
@@ -116,7 +116,7 @@ impl Redirector {
         let mut state = self.state.lock().await;
         let names = Arc::clone(&self.names.borrow());
         let Some(containers) = &names.containers else { return Ok(()) };
-        let resolved = &self.shared.dns_responses.resolved;
+        let resolved = &self.shared.options.resolver.tracker.resolved;
         resolved.send_if_modified(|resolved| {
             // Running containers may have resolved their addresses under a JACO version that did not record them.
             if state.saved.is_none() {
@@ -172,7 +172,7 @@ impl Redirector {
         names: &NameTable,
     ) -> Result<(), HelperError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
-        let published = &self.shared.dns_responses.redirects;
+        let published = &self.shared.options.resolver.tracker.redirects;
         published.send_modify(|all| all.retain(|id, _| desired.keys().any(|instance| instance.container == *id)));
         // Apply the rules again after containers were reconnected, because a container loses its routes when an
         // interface is removed.

@@ -1,20 +1,18 @@
 //! Defines the options and the state that the control loops share.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use jaco_runtime::{Engine, NetworkProblem, NetworkStatus};
 use jaco_state::Store;
 use jaco_types::{NodeId, PingResults, UnavailablePorts};
 use tokio::sync::watch;
 
-use crate::dns::server::DnsSockets;
-use crate::dns::tracker::ResponseTracker;
+use crate::dns::link::ResolverLink;
 use crate::helper::Helper;
 use crate::local::LocalState;
+use crate::replace::replace;
 
 /// The dependencies and settings of a node's networking.
 pub struct Options {
@@ -35,12 +33,10 @@ pub struct Options {
     pub mesh_offload: bool,
     /// The port on which the resolver listens.
     pub dns_port: u16,
-    /// Returns the sockets for that port, either inherited from the previous process or newly bound.
-    pub dns_sockets: Box<dyn Fn() -> io::Result<DnsSockets> + Send + Sync>,
-    /// The upstream DNS servers; empty to use the host's.
-    pub dns_forwarders: Vec<SocketAddr>,
-    /// The timeout for each upstream server.
-    pub dns_forwarder_timeout: Duration,
+    /// Binds that port for the resolver, unless it is bound already.
+    pub bind_dns: Box<dyn Fn() -> io::Result<()> + Send + Sync>,
+    /// The connection to the resolver.
+    pub resolver: ResolverLink,
     /// Published ports that another process is using.
     pub unavailable_ports: watch::Receiver<UnavailablePorts>,
     /// Receives the results of the mesh pings.
@@ -50,7 +46,6 @@ pub struct Options {
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) helper: Helper,
-    pub(crate) dns_responses: ResponseTracker,
     pub(crate) local: watch::Sender<LocalState>,
     pub(crate) status: watch::Sender<Option<NetworkStatus>>,
 }
@@ -58,8 +53,8 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
-        let (dns_responses, local, status) = Default::default();
-        Shared { options, helper, dns_responses, local, status }
+        let (local, status) = Default::default();
+        Shared { options, helper, local, status }
     }
 
     pub(crate) fn key_file(&self) -> PathBuf {
@@ -84,11 +79,6 @@ impl Shared {
             replace(status, Some(next))
         });
     }
-}
-
-/// Sets a value, and returns whether it changed.
-pub(crate) fn replace<T: PartialEq>(target: &mut T, value: T) -> bool {
-    std::mem::replace(target, value) != *target
 }
 
 #[cfg(test)]

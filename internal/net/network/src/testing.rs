@@ -4,18 +4,17 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use jaco_runtime::engine::fake::FakeEngine;
 use jaco_state::{MemoryStore, Store, SystemClock, Transaction, View};
 use jaco_testkit::{cluster_meta, deployed, deployment_name, ready_node, replica_desired, replica_observed};
 use jaco_types::*;
 
+use crate::Options;
 use crate::addresses::Addresses;
 use crate::bridges::replica_networks;
 use crate::local::{LocalContainer, LocalState};
 use crate::render::{DesiredNetwork, Zones, render};
-use crate::{DnsSockets, Options};
 
 /// A cluster that supports the mesh, with nodes numbered from 1.
 pub(crate) struct TestCluster(pub(crate) Arc<MemoryStore>);
@@ -156,9 +155,8 @@ impl TestCluster {
             mesh_port: 51820,
             mesh_offload: true,
             dns_port: 653,
-            dns_sockets: Box::new(|| DnsSockets::bind(653)),
-            dns_forwarders: Vec::new(),
-            dns_forwarder_timeout: Duration::from_secs(1),
+            bind_dns: Box::new(|| Ok(())),
+            resolver: Default::default(),
             unavailable_ports: tokio::sync::watch::Sender::default().subscribe(),
             pings: Default::default(),
         }

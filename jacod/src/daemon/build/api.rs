@@ -69,7 +69,7 @@ fn diagnostics(Parts { base, monitoring, .. }: &Parts, logging: &Arc<Logging>) -
 fn network(Parts { base, workload, frontend, .. }: &Parts) -> LocalNetwork {
     LocalNetwork {
         discovery: Arc::clone(&workload.discovery),
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         store: Arc::clone(&base.store),
         node: base.node,
     }

@@ -1,81 +1,54 @@
-//! Starts the ingress, on the sockets retained by systemd or by the previous cycle (the previous run of the daemon's
-//! components).
+//! Connects to the data plane, which serves the last known routes while the rest of the daemon starts.
 
-use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use anyhow::Context;
 use jaco_controlplane::Encryption;
-use jaco_ingress::{HttpListener, Ingress, Options, Scheme, StartError};
+use jaco_data_plane::{Channels, DataPlane};
+use jaco_ingress::RouteFeed;
+use jaco_network::ResolverLink;
 use jaco_types::NodeId;
 
 use crate::certificates::NodeKey;
-use crate::config::Config;
 use crate::daemon::parts::Frontend;
 use crate::daemon::process::Process;
+use crate::data_plane::{self, listeners};
 use crate::trust::Trust;
-use crate::{dashboard_site, failed_requests, ipv6, listeners, sandboxes, sockets};
+use crate::{dashboard_site, failed_requests};
 
-pub(super) fn start(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Frontend> {
+pub(super) async fn start(process: &Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Frontend> {
+    let Process { config, sockets, .. } = process;
+    let routes = Arc::new(RouteFeed::new(
+        config.data_dir.join("ingress/cache/routes.json"),
+        trust.map(|trust| trust.seal_key.clone()),
+        trust.map(|trust| Arc::new(NodeKey(Encryption::new(node, trust.seal_key.clone()))) as _),
+    ));
     let (failures, failed_requests) = failed_requests::queue();
     let (dashboard, dashboard_requests) = dashboard_site::queue();
-    let gateway = Arc::new(sandboxes::gateway_listener()?);
-    let options = Options {
-        failed_requests: Some(failures),
-        dashboard: Some(dashboard),
-        gateway: Some(gateway.local_addr()?),
-        trusted_proxies: process.config.trusted_proxies.clone(),
-        access_log: process.config.access_log.clone(),
-        decryptor: trust.map(|trust| Arc::new(NodeKey(Encryption::new(node, trust.seal_key.clone()))) as _),
-        cache_key: trust.map(|trust| trust.seal_key.clone()),
-        cache_file: Some(process.config.data_dir.join("ingress/cache/routes.json")),
-        ..socket_options(process, trust)?
+    let (resolver, logging) = (ResolverLink::default(), Arc::clone(&process.logging));
+    let channels = Channels {
+        sockets: Arc::clone(sockets),
+        routes: routes.tables(),
+        resolver: resolver.clone(),
+        failed_requests: failures,
+        dashboard,
+        log_level: Box::new(move || logging.level()),
     };
-    let ingress = Ingress::start(options).map_err(|error| with_setting(error, &process.config))?;
-    for (scheme, retained) in [(Scheme::Http, &mut process.http), (Scheme::Https, &mut process.https)] {
-        *retained = ingress.listeners(scheme)?.into_iter().map(TcpListener::from).collect();
-        sockets::retain_http(scheme, retained);
+    let data_plane = Arc::new(DataPlane::new(data_plane::directory(config), channels));
+    // Any `jaco` command starts the daemon, so ports 80 and 443 are bound only once the node is part of a cluster.
+    let serves_ipv6 = trust.map(|trust| config.ipv6.unwrap_or(trust.record.serves_ipv6));
+    if let Some(serves_ipv6) = serves_ipv6 {
+        data_plane.adopt_sockets().await.context("cannot attach to the running data plane")?;
+        listeners::bind_http(sockets, config, serves_ipv6)?;
+    } else {
+        data_plane::stop(config).await?;
+        sockets.close_all();
+        crate::listeners::check_ingress_ports(config)?;
     }
-    Ok(Frontend { ingress: Arc::new(ingress), failed_requests, dashboard_requests, gateway })
-}
-
-/// Takes the retained sockets from the process, and returns options in which only the sockets are set.
-fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Result<Options> {
-    let config = &process.config;
-    let has_cluster = trust.is_some();
-    if !has_cluster && process.http.is_empty() {
-        listeners::check_ingress_ports(config)?;
-    }
-    let serves_ipv6 = config.ipv6.unwrap_or_else(|| trust.is_some_and(|trust| trust.record.serves_ipv6));
-    let listeners_for = |scheme, retained: &mut Vec<TcpListener>, address: SocketAddr| {
-        let mut retained = std::mem::take(retained);
-        if has_cluster {
-            retained =
-                sockets::close_stale_listeners(scheme, retained, &ipv6::matching_addresses(address, Some(serves_ipv6)));
-            // Any `jaco` command starts the daemon, so ports 80 and 443 are bound only once the node is part of a
-            // cluster.
-            if retained.is_empty() {
-                return vec![HttpListener::Bind(ipv6::listener_address(address, serves_ipv6))];
-            }
-        }
-        retained.into_iter().map(HttpListener::Inherited).collect()
+    let gateway = Arc::new(listeners::gateway(sockets)?);
+    let connection = match serves_ipv6 {
+        Some(serves_ipv6) => Some(Arc::new(data_plane::connect(&data_plane, config, node, serves_ipv6).await?)),
+        None => None,
     };
-    let http = listeners_for(Scheme::Http, &mut process.http, config.http_addr);
-    let https = listeners_for(Scheme::Https, &mut process.https, config.https_addr);
-    Ok(Options {
-        https,
-        ports: process.inherited.ports().into_iter().chain(process.ports.take()).collect(),
-        port_address: ipv6::port_address(serves_ipv6),
-        port_keeper: process.ports.clone(),
-        ..Options::new(http)
-    })
-}
-
-/// Annotates an error with the configuration key that the operator needs to check.
-fn with_setting(error: StartError, config: &Config) -> anyhow::Error {
-    let setting = match &error {
-        StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),
-        StartError::Listen(Scheme::Https, _) => format!("https_addr {}", config.https_addr),
-        StartError::AccessLog(_) => "access_log (jaco.service can write to /var/log/jaco)".to_owned(),
-    };
-    anyhow::Error::new(error).context(setting)
+    Ok(Frontend { data_plane, connection, routes, resolver, failed_requests, dashboard_requests, gateway })
 }

@@ -31,7 +31,7 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         replicated_store: base.replicated_store.clone(),
         scheduling: control_plane.scheduling.clone(),
         runtime: Arc::clone(&workload.runtime),
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         detector: Arc::clone(&detector),
         free_bytes: Box::new(move || images.free_bytes()),
         supervisor: base.supervisor.clone(),

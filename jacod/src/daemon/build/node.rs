@@ -5,6 +5,8 @@ use std::sync::Arc;
 use jaco_controlplane::{
     BootClock, Deployments, Encryption, PeerRouting, Scheduling, SessionTable, SessionTableOptions,
 };
+use jaco_data_plane::Sockets;
+use jaco_network::Discovery;
 use jaco_project_store::{BlobDisk, Blobs};
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
@@ -13,11 +15,10 @@ use jaco_volumes::Volumes;
 
 use super::base::Membership;
 use crate::daemon::parts::{Base, ControlPlane, Data, Frontend, Workload};
-use crate::sockets::RetainedDns;
 use crate::stored_logs::LocalLogs;
 use crate::traffic::ClusterTraffic;
 use crate::volumes::LocalDisk;
-use crate::{builds, files, images, network, runtime, stored_logs};
+use crate::{builds, files, images, runtime, stored_logs};
 
 /// Per-node components, which monitoring and the cluster layer depend on.
 pub(super) struct NodeParts {
@@ -32,13 +33,27 @@ pub(super) fn build(
     base: Base,
     frontend: Frontend,
     membership: Option<&Membership>,
-    dns: &Arc<RetainedDns>,
+    sockets: &Arc<Sockets>,
 ) -> std::io::Result<NodeParts> {
     let encryption = membership.map(|membership| &membership.encryption);
-    let discovery =
-        network::build(&base.config, Arc::clone(&base.store), base.node, &frontend.ingress, Arc::clone(dns));
+    let config = &base.config;
+    let (sockets, dns_port) = (Arc::clone(sockets), config.dns_port);
+    let discovery = Discovery::new(jaco_network::Options {
+        engine: config.engine(),
+        store: Arc::clone(&base.store),
+        node: base.node,
+        data_dir: config.data_dir.clone(),
+        helper_socket: config.helper_socket(),
+        mesh_port: config.wg_port,
+        mesh_offload: config.mesh_offload,
+        dns_port,
+        bind_dns: Box::new(move || sockets.bind_dns(dns_port)),
+        resolver: frontend.resolver.clone(),
+        unavailable_ports: frontend.data_plane.unavailable_ports(),
+        pings: frontend.routes.pings(),
+    });
     let traffic = ClusterTraffic {
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         discovery: Arc::new(discovery),
         peers: PeerRouting {
             store: Arc::clone(&base.store),

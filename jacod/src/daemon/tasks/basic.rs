@@ -14,8 +14,8 @@ use crate::daemon::parts::{Base, ClusterParts, Parts};
 use crate::demand::{DEMAND_INTERVAL, DemandMeter};
 use crate::listeners::reject_all;
 use crate::sessions::{NodeReporter, SessionReceiver};
-use crate::startup_check;
 use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
+use crate::{data_plane, startup_check};
 
 /// The interval at which the Raft task is pinged and its progress is reported to the watchdog.
 const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,6 +30,9 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
         spawn_reject_all(&parts.base, API_TLS, &parts.listeners.api);
         return;
     };
+    if let Some(connection) = &parts.frontend.connection {
+        data_plane::spawn(&parts.base.supervisor, &parts.frontend.data_plane, connection);
+    }
     spawn_node_port(parts, cluster, api);
     spawn_renewal(&parts.base, cluster);
     spawn_session(parts, cluster);
@@ -177,7 +180,7 @@ fn spawn_demand_meter(Parts { base, workload, frontend, .. }: &Parts) -> Arc<Dem
     let meter = Arc::new(DemandMeter {
         store: Arc::clone(&base.store),
         node: base.node,
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         runtime: Arc::clone(&workload.runtime),
         measured: Default::default(),
     });

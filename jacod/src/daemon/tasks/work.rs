@@ -81,9 +81,9 @@ fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
 
 /// Starts updating the ingress routes. Until the store has caught up, the ingress uses its cached routes.
 fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
-    let (ingress, replicated_store) = (Arc::clone(&frontend.ingress), base.replicated_store.clone());
+    let (routes, replicated_store) = (Arc::clone(&frontend.routes), base.replicated_store.clone());
     base.supervisor.spawn_service(ROUTES, OnExit::Restart(Backoff::default()), move |context| {
-        let (ingress, replicated_store) = (Arc::clone(&ingress), replicated_store.clone());
+        let (routes, replicated_store) = (Arc::clone(&routes), replicated_store.clone());
         async move {
             tokio::select! {
                 () = context.shutdown.cancelled() => return Ok(()),
@@ -91,7 +91,7 @@ fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
             };
             let node = replicated_store.node_id();
             let store: Arc<dyn Store> = Arc::new(replicated_store);
-            ingress.route_loop(store, node, context.shutdown).await;
+            routes.run(store, node, context.shutdown).await;
             Ok::<(), String>(())
         }
     });
@@ -99,7 +99,7 @@ fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
 
 fn spawn_unavailable_ports(Parts { base, frontend, .. }: &Parts) {
     let replicated_store = base.replicated_store.clone();
-    let conditions = frontend.ingress.unavailable_ports();
+    let conditions = frontend.data_plane.unavailable_ports();
     let changes = conditions.clone();
     let pass = move |_context| {
         let replicated_store = replicated_store.clone();
@@ -146,7 +146,7 @@ fn spawn_ca_rotation(Parts { base, control_plane, .. }: &Parts, cluster: &Cluste
 /// Obtains and renews domain certificates while this node is the leader.
 fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
     let environment = IssuerEnvironment {
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         store: Arc::clone(&base.store),
         node: base.node,
         client: cluster.node_client.clone(),
@@ -183,7 +183,7 @@ fn spawn_usage_history(Parts { base, workload, data, frontend, monitoring, .. }:
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         runtime: Arc::clone(&workload.runtime),
-        ingress: Arc::clone(&frontend.ingress),
+        data_plane: Arc::clone(&frontend.data_plane),
         engine: base.config.engine(),
         data_dir: base.config.data_dir.clone(),
     };

@@ -26,7 +26,8 @@ pub(crate) fn an_upgrade_refuses_no_connection(node: &mut Node) -> anyhow::Resul
     manager.wait_for("FDNAME=dns-tcp", Duration::from_secs(20))?;
     let kept = manager.stored();
     ensure!(
-        BTreeSet::from_iter(kept.clone()) == ["dns-tcp", "dns-udp", "ingress-http", "ingress-https"].into(),
+        BTreeSet::from_iter(kept.clone())
+            == ["dns-tcp", "dns-udp", "ingress-http", "ingress-https", "sandbox-gateway"].into(),
         "handed over: {kept:?}"
     );
     let listeners = kept.len();

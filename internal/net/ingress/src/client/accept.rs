@@ -67,6 +67,8 @@ async fn accept(worker: &Arc<Worker>, scheme: Scheme, listener: &TcpListener) {
             // The client disconnected before its connection was accepted.
             Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {
             }
+            // The daemon has shut the socket down, because the configured address has changed.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
             Err(error) => {
                 tracing::warn!(%error, "the ingress failed to accept a connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;

@@ -38,8 +38,12 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
         }
     }
     drop(listener);
-    // Connections that are still open after the timeout are closed when the set is dropped.
     let finished = async { while connections.join_next().await.is_some() {} };
+    if port.shared.stop.draining.is_cancelled() {
+        // The port is still published, so only the timeout of the shutdown applies.
+        return finished.await;
+    }
+    // Connections that are still open after the timeout are closed when the set is dropped.
     let _result = timeout(port.shared.limits.port_linger, finished).await;
 }
 

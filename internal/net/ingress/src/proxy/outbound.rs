@@ -166,7 +166,10 @@ impl<'a> Outbound<'a> {
     }
 
     fn expects_replica(&self) -> bool {
-        self.upstreams().is_some_and(|set| set.expects_replica(self.routed.client.worker.shared.clock.now_ms()))
+        let shared = &self.routed.client.worker.shared;
+        self.upstreams().is_some_and(|set| {
+            set.expects_replica(shared.clock.now_ms()) || (shared.expects_mesh_outage() && set.has_remote())
+        })
     }
 
     /// Waits for a replica as long as one is starting. The request body remains unread in the meantime.
@@ -188,6 +191,7 @@ impl<'a> Outbound<'a> {
             }
             if self.waiting.is_none() {
                 let limit = if self.upstreams().is_some_and(|set| set.scales_to_zero) {
+                    shared.request_waits.notify_one();
                     shared.limits.wake_timeout
                 } else {
                     shared.limits.replica_wait_timeout

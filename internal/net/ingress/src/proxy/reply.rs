@@ -90,7 +90,10 @@ impl Rejection {
             Rejection::DashboardBusy => {
                 "dashboard_busy: this node is starting or stopping, or has too many dashboard requests\n"
             }
-            Rejection::Unhealthy => "unhealthy: this node is starting or stopping, or cannot reach the replicas\n",
+            Rejection::Unhealthy => {
+                "unhealthy: this node is starting or stopping, cannot reach the replicas, or its jacod is not \
+                 responding\n"
+            }
             Rejection::Upstream => {
                 "upstream_failed: no replica responded on this route's container port, or the response was \
                  interrupted\n"

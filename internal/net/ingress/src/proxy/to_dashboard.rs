@@ -48,7 +48,8 @@ pub(super) async fn response(
     let (request, receiver) = DashboardRequest::new(Request::from_parts(head, body), origin.address);
     let daemon = shared.dashboard.as_ref().ok_or(Rejection::DashboardBusy)?;
     daemon.try_send(request).map_err(|_| Rejection::DashboardBusy)?;
-    let response = receiver.await.map_err(|_| Rejection::DashboardBusy)?;
+    let mut response = receiver.await.map_err(|_| Rejection::DashboardBusy)?;
+    headers::clean_response(response.headers_mut());
     exchange.mark_response_started();
     Ok(response.map(|chunks| ResponseBody::dashboard(chunks, exchange, slot)))
 }

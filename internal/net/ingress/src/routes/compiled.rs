@@ -217,9 +217,9 @@ impl Registry {
         container_upstreams
     }
 
-    /// Returns whether the active table lists this container.
-    pub(crate) fn is_listed(&self, container: &str) -> bool {
-        self.listed_containers.contains(container)
+    /// Undoes all withdrawals of containers that the active table lists.
+    pub(crate) fn restore_all(&mut self) {
+        self.withdrawn.clone().iter().for_each(|container| self.restore(container));
     }
 
     pub(crate) fn in_flight_by_route(&self) -> impl Iterator<Item = (&String, u64)> {

@@ -45,6 +45,11 @@ pub struct Table {
 }
 
 impl Table {
+    /// Returns whether any route or published port leads to this container.
+    pub fn lists(&self, container: &str) -> bool {
+        self.backends.iter().flat_map(|backend| &backend.endpoints).any(|endpoint| endpoint.container == container)
+    }
+
     /// Returns this table with the sandbox gateway (the daemon's listener for requests to sandboxes) as the endpoint of
     /// all sandbox backends.
     pub(crate) fn with_gateway(&self, gateway: Option<SocketAddr>) -> Cow<'_, Table> {

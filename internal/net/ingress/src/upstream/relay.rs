@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 
-use super::{UpstreamSet, connect};
+use super::UpstreamSet;
+use super::connect::{self, ConnectError};
 use crate::clock::Clock;
 use crate::proxy_protocol::Addresses;
 use crate::shared::Shared;
@@ -37,7 +38,14 @@ pub(crate) async fn relay(
                     .await
                     .unwrap_or(Ok(()));
             }
-            Err(_) => upstream.eject(shared.clock.now_ms(), shared.limits.ejection_period),
+            Err(error) => {
+                upstream.eject(shared.clock.now_ms(), shared.limits.ejection_period);
+                // A mesh that is down drops packets. Ejection lets the other replicas go first.
+                let is_dropped = matches!(error, ConnectError::Timeout(_)) && upstream.key.remote.is_some();
+                if is_dropped && shared.expects_mesh_outage() {
+                    tried.pop();
+                }
+            }
         }
     }
     Err(io::Error::other("no replica is reachable"))

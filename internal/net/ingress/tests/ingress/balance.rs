@@ -287,29 +287,6 @@ async fn withdrawn_container_receives_no_new_requests_and_finishes_in_flight_one
 }
 
 #[tokio::test]
-async fn local_container_serves_until_the_table_lists_its_successor() {
-    let (leaving, finish) = held_open().await;
-    let successor = Replica::named().await;
-    let (ingress, address) = start(&table(&[leaving.address]));
-    let name = container(leaving.address);
-    let mut withdrawn = std::pin::pin!(ingress.withdraw_local(&name, TEST_TIMEOUT));
-    assert!(futures_util::FutureExt::now_or_never(&mut withdrawn).is_none());
-    let mut client = Client::connect(address).await;
-    let open = client.send(get("/")).await.unwrap();
-    assert_eq!((open.status().as_u16(), leaving.count()), (200, 1));
-
-    ingress.apply(&table(&[successor.address]));
-    assert!(futures_util::FutureExt::now_or_never(&mut withdrawn).is_none(), "a request is in flight");
-    finish.send(true).unwrap();
-    assert_eq!(Reply::read(open).await.text(), "begin end");
-    assert_eq!(withdrawn.await, WithdrawalResult::Idle);
-
-    // Without a leader, the table does not change.
-    assert_eq!(ingress.withdraw_local(&container(successor.address), TEST_TIMEOUT).await, WithdrawalResult::Idle);
-    assert_eq!(fetch(address, get("/")).await.status, 503);
-}
-
-#[tokio::test]
 async fn a_container_that_left_the_table_before_its_withdrawal_may_come_back() {
     let replica = Replica::named().await;
     let (ingress, address) = start(&table(&[replica.address]));

@@ -1,18 +1,14 @@
-//! Tests startup, shutdown and restart of the ingress, and how it follows the cluster state.
+//! Tests startup and shutdown of the ingress.
 
 use std::net::TcpListener;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use jaco_ingress::{HttpListener, Ingress, Limits, Options};
-use jaco_state::{Store, Transaction};
-use jaco_testkit::{cluster_store, empty_store, route};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use crate::support::*;
 
@@ -106,7 +102,6 @@ async fn every_inherited_socket_is_served_by_any_number_of_workers() {
         let ingress = Ingress::start(Options { workers, ..Options::new(http) }).unwrap();
         ingress.apply(&table(&[replica.address]));
         assert_eq!(ingress.addresses(), addresses);
-        assert_eq!(ingress.listeners(jaco_ingress::Scheme::Http).unwrap().len(), 2);
         for address in addresses {
             for _ in 0..10 {
                 assert_eq!(fetch(address, get("/")).await.status, 200);
@@ -115,94 +110,9 @@ async fn every_inherited_socket_is_served_by_any_number_of_workers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restart_on_the_same_sockets_refuses_no_connection() {
-    let replica = Replica::named().await;
-    // As in a real restart, the next process starts with the routes of the previous one.
-    let dir = tempfile::tempdir().unwrap();
-    let cache_file = dir.path().join("routes.json");
-    let cached = serde_json::json!({ "version": 1, "table": table(&[replica.address]) });
-    std::fs::write(&cache_file, cached.to_string()).unwrap();
-    let (mut current, address) = start(&table(&[replica.address]));
-    let done = Arc::new(AtomicBool::new(false));
-    let served = Arc::new(AtomicU64::new(0));
-    let mut clients = JoinSet::new();
-    for number in 0..6 {
-        let (done, served) = (Arc::clone(&done), Arc::clone(&served));
-        clients.spawn(async move {
-            let mut kept: Option<Client> = None;
-            while !done.load(Ordering::SeqCst) {
-                // Half of the clients keep their connection until a response has `Connection: close`.
-                let mut client = match kept.take() {
-                    Some(client) => client,
-                    None => Client::connect(address).await,
-                };
-                let reply = Reply::read(client.send(get("/")).await.unwrap()).await;
-                assert_eq!(reply.status, 200);
-                if number % 2 == 0 && reply.headers.get("connection").is_none_or(|value| value != "close") {
-                    kept = Some(client);
-                }
-                served.fetch_add(1, Ordering::SeqCst);
-            }
-        });
-    }
-    for _ in 0..3 {
-        let before = served.load(Ordering::SeqCst);
-        jaco_testkit::eventually("requests flow", async || served.load(Ordering::SeqCst) > before + 50).await;
-        let inherited = current.listeners(jaco_ingress::Scheme::Http).unwrap();
-        assert_eq!(inherited.len(), 2);
-        let http = inherited.into_iter().map(|socket| HttpListener::Inherited(socket.into())).collect();
-        let next = Ingress::start(Options { http, cache_file: Some(cache_file.clone()), ..options() }).unwrap();
-        current.stop(TEST_TIMEOUT).await;
-        current = next;
-    }
-    done.store(true, Ordering::SeqCst);
-    while let Some(client) = clients.join_next().await {
-        client.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn a_start_serves_the_last_known_routes_at_once() {
-    let replica = Replica::named().await;
-    let dir = tempfile::tempdir().unwrap();
-    let cache_file = dir.path().join("ingress/cache/routes.json");
-    let with_cache = || Ingress::start(Options { cache_file: Some(cache_file.clone()), ..options() }).unwrap();
-    let store = store();
-    put_route(&store, "a.example");
-    let ingress = with_cache();
-    follow_until(&ingress, &store, || cache_file.exists()).await;
-    assert_eq!(fetch(ingress.addresses()[0], get("/")).await.status, 503);
-    drop(ingress);
-    // The cached table with a replica, as a running cluster would have it.
-    let text = std::fs::read_to_string(&cache_file).unwrap();
-    let endpoint = format!(r#""endpoints":[{{"address":"{}","container":"c"}}]"#, replica.address);
-    std::fs::write(&cache_file, text.replace(r#""endpoints":[]"#, &endpoint)).unwrap();
-
-    let ingress = with_cache();
-    let address = ingress.addresses()[0];
-    assert_eq!(fetch(address, get("/")).await.status, 200);
-    // A store without a cluster does not replace the cached routes, but the first view with a cluster does.
-    let blank: Arc<dyn Store> = empty_store().store;
-    follow(&ingress, &blank, async { assert_eq!(fetch(address, get("/")).await.status, 200) }).await;
-    let without_routes = self::store();
-    follow(&ingress, &without_routes, async {
-        jaco_testkit::eventually("the cache is replaced", async || fetch(address, get("/")).await.status == 404).await;
-    })
-    .await;
-    drop(ingress);
-
-    std::fs::write(&cache_file, "damaged").unwrap();
-    assert_eq!(fetch(with_cache().addresses()[0], get("/")).await.status, 404);
-}
-
 #[tokio::test]
 async fn after_a_boot_a_request_waits_until_a_replica_can_be_reached() {
-    let dir = tempfile::tempdir().unwrap();
-    let cache_file = dir.path().join("routes.json");
-    let cached = serde_json::json!({ "version": 1, "table": table(&[dead_address()]) });
-    std::fs::write(&cache_file, cached.to_string()).unwrap();
-    let ingress = Ingress::start(Options { cache_file: Some(cache_file), ..options() }).unwrap();
+    let ingress = Ingress::start(Options { table: Some(table(&[dead_address()])), ..options() }).unwrap();
     let replica = Replica::named().await;
     let read_store = async {
         jaco_testkit::eventually("the cached replica fails", async || ingress.stats().upstream_failures > 0).await;
@@ -213,62 +123,51 @@ async fn after_a_boot_a_request_waits_until_a_replica_can_be_reached() {
 }
 
 #[tokio::test]
-async fn changes_of_the_store_are_served_within_a_second() {
-    let store = store();
-    let (ingress, address) = start_with(&jaco_ingress::Table::default(), Limits::default());
-    follow(&ingress, &store, async {
-        for number in 0..5 {
-            let domain = format!("n{number}.example");
-            put_route(&store, &domain);
-            let committed = Instant::now();
-            jaco_testkit::eventually("the route is served", async || {
-                let mut request = get("/");
-                request.headers_mut().insert("host", domain.parse().unwrap());
-                fetch(address, request).await.status == 503
-            })
-            .await;
-            assert!(committed.elapsed() < Duration::from_secs(1), "{:?}", committed.elapsed());
-        }
-        // A steady stream of changes must not delay a new table for long.
-        let mut flood = 0;
-        let begun = Instant::now();
-        jaco_testkit::eventually("a route in a flood is served", async || {
-            flood += 1;
-            put_route(&store, &format!("flood{flood}.example"));
-            let mut request = get("/");
-            request.headers_mut().insert("host", "flood1.example".parse().unwrap());
-            fetch(address, request).await.status == 503
-        })
-        .await;
-        assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+async fn health_check_reports_the_table_age_and_fails_while_the_table_is_outdated() {
+    let ingress = Ingress::start(Options { max_table_age: Some(Duration::from_secs(1)), ..options() }).unwrap();
+    ingress.apply(&table(&[]));
+    let health = async || {
+        let reply = fetch(ingress.addresses()[0], get("/.well-known/jaco/health")).await;
+        (reply.status, reply.headers["jaco-table-age"].to_str().unwrap().parse::<u64>().unwrap())
+    };
+    jaco_testkit::eventually("the table is outdated", async || matches!(health().await, (503, 1..))).await;
+    jaco_testkit::eventually("the table is current", async || {
+        ingress.reset_table_age();
+        health().await == (200, 0)
     })
     .await;
 }
 
-fn store() -> Arc<dyn Store> {
-    cluster_store(&[]).store
+#[tokio::test]
+async fn during_a_mesh_outage_a_request_waits_for_its_remote_replica() {
+    let address = dead_address();
+    let mut remote = table(&[address]);
+    remote.backends[0].endpoints[0].remote = Some(jaco_types::NodeId(2));
+    let (ingress, ingress_address) = start(&remote);
+    assert_eq!(fetch(ingress_address, get("/")).await.status, 502);
+    ingress.expect_mesh_outage();
+    let replica = Replica::named().await;
+    let mesh_returns = async {
+        jaco_testkit::eventually("the request is retried", async || ingress.stats().upstream_failures > 2).await;
+        ingress.apply(&table(&[replica.address]));
+    };
+    let (reply, ()) = tokio::join!(fetch(ingress_address, get("/")), mesh_returns);
+    assert_eq!(reply.status, 200);
 }
 
-fn put_route(store: &Arc<dyn Store>, domain: &str) {
-    let mut transaction = Transaction::new("test");
-    transaction.put(route(domain, "d", "s", 80));
-    // The local store responds immediately.
-    let mut proposed = store.propose(transaction);
-    let waker = std::task::Waker::noop();
-    let polled = proposed.as_mut().poll(&mut std::task::Context::from_waker(waker));
-    assert!(matches!(polled, std::task::Poll::Ready(Ok(_))));
-}
-
-/// Runs the route loop until `test` completes.
-async fn follow(ingress: &Ingress, store: &Arc<dyn Store>, test: impl Future<Output = ()>) {
-    let stop = CancellationToken::new();
-    let stopper = stop.clone();
-    let ((), ()) = tokio::join!(ingress.route_loop(Arc::clone(store), jaco_types::NodeId(1), stop), async move {
-        test.await;
-        stopper.cancel();
-    });
-}
-
-async fn follow_until(ingress: &Ingress, store: &Arc<dyn Store>, holds: impl Fn() -> bool) {
-    follow(ingress, store, jaco_testkit::eventually("the loop has done it", async || holds())).await;
+#[tokio::test]
+async fn a_mesh_outage_closes_the_idle_connections_to_remote_replicas() {
+    let replica = Replica::named().await;
+    let mut remote = table(&[replica.address]);
+    remote.backends[0].endpoints[0].remote = Some(jaco_types::NodeId(2));
+    let limits = Limits { upstream_idle_timeout: Duration::from_secs(3600), ..Limits::default() };
+    let (ingress, address) = start_with(&remote, limits);
+    assert_eq!(fetch(address, get("/")).await.status, 200);
+    assert_eq!(replica.connections.load(Ordering::SeqCst), 1);
+    jaco_testkit::eventually("the idle connection is closed", async || {
+        // The connection may enter the pool only after the client has its response.
+        ingress.expect_mesh_outage();
+        replica.connections.load(Ordering::SeqCst) == 0
+    })
+    .await;
 }

@@ -11,6 +11,7 @@ mod lifecycle;
 mod limits;
 mod parking;
 mod ports;
+mod route_feed;
 mod route_options;
 mod support;
 mod tls;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Response;
 use http_body::Frame;
-use jaco_ingress::{AccessLogOptions, Ingress, Limits, Options, Table};
+use jaco_ingress::{AccessLogOptions, AccessLogTarget, Ingress, Limits, Options, Table};
 use jaco_types::{RateLimit, RouteOptions};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -224,7 +224,11 @@ async fn requests_are_counted_by_route_and_logged_with_their_query_only_if_enabl
         let file = dir.path().join("log");
         std::fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
         let ingress = Ingress::start(Options {
-            access_log: Some(AccessLogOptions { file: Some(file.clone()), with_query }),
+            access_log: Some(AccessLogOptions {
+                file: AccessLogTarget::File(file.clone()).open().unwrap(),
+                max_bytes: None,
+                with_query,
+            }),
             ..options()
         })
         .unwrap();

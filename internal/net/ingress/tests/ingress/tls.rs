@@ -114,7 +114,7 @@ async fn dashboard_domain_is_served_by_the_daemon_and_only_over_https() {
         let echoed = format!("{client} {:?} {:?}", request.headers()["host"], request.body());
         let interruption = (request.uri().path() == "/broken").then_some(Err(()));
         let frames = [Ok(http_body::Frame::data(echoed.into()))].into_iter().chain(interruption);
-        ::http::Response::new(http_body_util::StreamBody::new(futures_util::stream::iter(frames)))
+        Some(::http::Response::new(http_body_util::StreamBody::new(futures_util::stream::iter(frames))))
     };
     let daemon = async {
         while let Some(request) = requests.recv().await {
@@ -154,7 +154,7 @@ async fn trusted_proxy_may_terminate_tls_for_the_dashboard() {
     let ca = Ca::new();
     assert!(ca.curl(http, "http://a.example").await.contains("location: https://a.example"));
     let daemon = async {
-        let greet = async |_, client| ::http::Response::new(format!("hello, {client}"));
+        let greet = async |_, client| Some(::http::Response::new(format!("hello, {client}")));
         requests.recv().await.unwrap().respond_with(greet).await;
     };
     let client = ca.curl(http, "-H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: 192.0.2.7' http://a.example");

@@ -1,4 +1,4 @@
-//! Serves DNS on a dedicated thread, so that a query flood cannot slow down the rest of the daemon.
+//! Serves DNS on a dedicated thread, so that a query flood cannot slow down the rest of the data plane.
 //!
 //! One pair of sockets serves all bridges: the firewall redirects port 53 of each gateway to it. The source address
 //! identifies the querying container.
@@ -54,11 +54,6 @@ impl DnsSockets {
         let udp = std::net::UdpSocket::bind(tcp.local_addr()?)?;
         let _best_effort = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, QUEUE_BYTES);
         Ok(DnsSockets { udp, tcp })
-    }
-
-    /// Duplicates both sockets.
-    pub fn try_clone(&self) -> io::Result<Self> {
-        Ok(DnsSockets { udp: self.udp.try_clone()?, tcp: self.tcp.try_clone()? })
     }
 }
 

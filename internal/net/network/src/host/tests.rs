@@ -98,8 +98,8 @@ fn daemon_writes_no_rules_or_routes_if_the_resolver_port_is_in_use() {
     let Some(namespace) = Namespace::new("daemon_writes_no_rules_or_routes") else { return };
     let cluster = TestCluster::new(1, "10.244.0.0/16");
     let dir = tempfile::tempdir().unwrap();
-    let dns_sockets = Box::new(|| Err(io::ErrorKind::AddrInUse.into()));
-    let host = Host::new(Arc::new(Shared::new(crate::Options { dns_sockets, ..cluster.options(1, dir.path()) })));
+    let bind_dns = Box::new(|| Err(io::ErrorKind::AddrInUse.into()));
+    let host = Host::new(Arc::new(Shared::new(crate::Options { bind_dns, ..cluster.options(1, dir.path()) })));
     let error = jaco_types::UserError::from(namespace.inside(|| host.pass(&mut host.drivers())).unwrap_err());
     let text = "the DNS resolver cannot listen on port 653: address in use; stop the process that uses the port \
                 (`ss -lntup sport = :653`), or set dns.port in jacod.yaml";

@@ -24,7 +24,8 @@ use crate::host::Host;
 use crate::mesh::config::Peer;
 use crate::packet_loss::{self, LinkQuality};
 use crate::probe::{self, responds_to_connect};
-use crate::shared::{Shared, replace};
+use crate::replace::replace;
+use crate::shared::Shared;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while there is nothing to probe.

@@ -11,7 +11,8 @@ use crate::addresses::Addresses;
 use crate::error::MeshError;
 use crate::host::Host;
 use crate::mesh::key::{self, PrivateKey};
-use crate::shared::{Shared, replace};
+use crate::replace::replace;
+use crate::shared::Shared;
 
 pub(super) struct Pass {
     shared: Arc<Shared>,

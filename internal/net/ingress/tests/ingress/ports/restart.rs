@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -57,22 +56,15 @@ impl Keeper {
 }
 
 /// Starts an ingress with the keeper's sockets, as a new process would.
-fn take_over(keeper: &Arc<Keeper>, cache_file: Option<PathBuf>) -> Ingress {
+fn take_over(keeper: &Arc<Keeper>, table: Option<Table>) -> Ingress {
     Ingress::start(Options {
         http: Vec::new(),
         ports: keeper.inherited(),
         port_keeper: Arc::clone(keeper) as Arc<dyn PortKeeper>,
-        cache_file,
+        table,
         ..options()
     })
     .unwrap()
-}
-
-/// Writes the route cache, so that the next process starts with the previous table, as in a real restart.
-fn cached(dir: &Path, table: &Table) -> PathBuf {
-    let file = dir.join("routes.json");
-    std::fs::write(&file, serde_json::json!({ "version": 1, "table": table }).to_string()).unwrap();
-    file
 }
 
 async fn is_refused(port: u16) -> bool {
@@ -85,8 +77,6 @@ async fn a_restart_refuses_no_connection_to_a_port() {
     let replica = counting(&mut replicas).await;
     let port = free_port();
     let table = port_table(Protocol::Tcp, port, &[replica]);
-    let dir = tempfile::tempdir().unwrap();
-    let cache_file = cached(dir.path(), &table);
     let keeper = Arc::new(Keeper::default());
     let mut current = take_over(&keeper, None);
     current.apply(&table);
@@ -119,7 +109,7 @@ async fn a_restart_refuses_no_connection_to_a_port() {
         // No process accepts connections between the stop and the next start, so they wait.
         current.stop(TEST_TIMEOUT).await;
         let waiting = TcpStream::connect(("127.0.0.1", port)).await;
-        current = take_over(&keeper, Some(cache_file.clone()));
+        current = take_over(&keeper, Some(table.clone()));
         greeting(&mut waiting.unwrap()).await;
         current.apply(&table);
     }
@@ -136,8 +126,6 @@ async fn datagrams_wait_for_the_next_process() {
     let (replica, _) = udp_responder(&mut replicas).await;
     let port = free_port();
     let table = port_table(Protocol::Udp, port, &[replica]);
-    let dir = tempfile::tempdir().unwrap();
-    let cache_file = cached(dir.path(), &table);
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     ingress.apply(&table);
@@ -150,7 +138,7 @@ async fn datagrams_wait_for_the_next_process() {
     for length in 1..=3 {
         client.send_to(&vec![1; length], ("127.0.0.1", port)).await.unwrap();
     }
-    let _ingress = take_over(&keeper, Some(cache_file));
+    let _ingress = take_over(&keeper, Some(table));
     let mut lengths = Vec::new();
     for _ in 0..3 {
         let mut response = [0; 100];
@@ -210,8 +198,7 @@ async fn inherited_port_missing_from_the_cluster_state_is_closed() {
     ingress.stop(TEST_TIMEOUT).await;
 
     let table = port_table(Protocol::Tcp, listed, &[replica]);
-    let dir = tempfile::tempdir().unwrap();
-    let ingress = take_over(&keeper, Some(cached(dir.path(), &table)));
+    let ingress = take_over(&keeper, Some(table.clone()));
     greeting(&mut connect(listed).await).await;
     // The cached table closes no port, because the cluster state may still list it.
     assert!(!is_refused(unlisted).await);
