@@ -21,6 +21,7 @@ pub(crate) fn wait_until_ready(node: &Node) -> anyhow::Result<()> {
 
 pub(crate) const CASES: &[Case<Node>] = cases![
     daemon::the_daemon_restarts_under_running_replicas,
+    daemon::routes_and_dns_are_served_while_the_daemon_is_hung_or_dead,
     daemon::containers_lost_while_the_daemon_was_stopped_are_restored,
     daemon::orphans_of_this_cluster_are_removed_and_foreign_containers_stay,
     daemon::a_foreign_container_with_a_needed_name_is_reported_and_kept,

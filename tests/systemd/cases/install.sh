@@ -8,7 +8,7 @@ all_ready() { [ "$(on "$1" jaco node list | grep -c READY)" = 3 ] && prints 'sho
 installed=this
 
 # under_load COMMAND…: no request may fail meanwhile, and no container may start again.
-# KILLED has an address for each time that the command kills a daemon, which loses the one request that it is serving.
+# KILLED has an address for each time that the command kills a daemon of 0.0.3, which loses the one request that it is serving.
 under_load() {
     local before client
     before=$(starts)

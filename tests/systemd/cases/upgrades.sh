@@ -37,7 +37,7 @@ bad_releases() {
 }
 
 a_release_that_does_not_work_goes_back() {
-    KILLED=$net.3 under_load bad_releases
+    under_load bad_releases
     soon prints "$VERSION $VERSION $VERSION" versions
     says 'failed the post-upgrade health check*node3*failed the post-upgrade health check' on 1 jaco audit --type upgrade_failed
     soon all_ready 1
@@ -115,6 +115,8 @@ packages_that_upgrade_at_once_take_turns() {
 there_and_back() {
     local host
     exits 9 "Rolled back to $last" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived
+    # That release has no data plane, so it would never stop this one.
+    soon prints 0 data_planes 3
     for host in 3 2 1; do
         soon all_ready 1
         says "from $last to $VERSION" on $host /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this

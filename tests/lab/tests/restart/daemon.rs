@@ -41,6 +41,31 @@ pub(crate) fn the_daemon_restarts_under_running_replicas(node: &mut Node) -> any
     Ok(())
 }
 
+pub(crate) fn routes_and_dns_are_served_while_the_daemon_is_hung_or_dead(node: &mut Node) -> anyhow::Result<()> {
+    const HEALTH: &str = "/.well-known/jaco/health";
+    node.apply(&Project::new(&web_jaco("hung", 2), &web_compose("one"))?)?;
+    let fetch_by_name = || node.exec("hung-web-0", &["timeout", "3", "wget", "-qO-", "http://web:8080/"]);
+    let traffic = node.traffic(2, "hung.test", "/cgi-bin/show")?;
+    let daemon = node.host().jacod();
+    daemon.pause()?;
+    let while_hung = node.wait_for_status("hung.test", HEALTH, 503).and_then(|_| fetch_by_name());
+    daemon.kill9()?;
+    let while_dead = fetch_by_name();
+    node.start_daemon()?;
+    while_hung.and(while_dead)?;
+    node.wait_for_status("hung.test", HEALTH, 200)?;
+    fetch_by_name()?;
+    let requests = traffic.stop_and_check()?;
+    ensure!(requests > 20, "only {requests} requests were made meanwhile");
+
+    // Without systemd, SIGTERM is a deliberate stop. It also stops a data plane that an earlier daemon started.
+    daemon.stop()?;
+    let is_open = node.host().inside(|| std::net::TcpStream::connect(INGRESS).is_ok())?;
+    node.start_daemon()?;
+    ensure!(!is_open, "the ingress port is still open");
+    wait_until_ready(node)
+}
+
 pub(crate) fn containers_lost_while_the_daemon_was_stopped_are_restored(node: &mut Node) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("away", 3), &web_compose("one"))?;
     node.apply(&project)?;
