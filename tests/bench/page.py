@@ -57,9 +57,9 @@ TABLES: list[tuple[list[str], list[Row]]] = [
     (["Measurement", "JACO"], [
         Row("Failed requests during 20 updates", "failed during rollouts"),
         Row("Power failure until standby replicas restore full capacity", "power failure until all replicas run"),
-        Row("Idle node: memory", "idle jacod, 0 replicas, resident memory"),
+        Row("Idle node: memory", "idle jacod, 0 replicas, memory (PSS)"),
         Row("Idle node: CPU", "idle jacod, 0 replicas, CPU"),
-        Row("Node with 30 idle replicas: memory", "idle jacod, 30 replicas, resident memory"),
+        Row("Node with 30 idle replicas: memory", "idle jacod, 30 replicas, memory (PSS)"),
         Row("Node with 30 idle replicas: CPU", "idle jacod, 30 replicas, CPU"),
     ]),
     (COMPARISON, [

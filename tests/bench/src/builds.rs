@@ -10,7 +10,7 @@ use crate::cluster::Ours;
 use crate::engine::Engine;
 use crate::idle::wait;
 use crate::node::Node;
-use crate::process::cpu_seconds;
+use crate::process::{cpu_seconds, with_children};
 use crate::report::{Report, Row, Threshold};
 use crate::rounds::{Candidate, alternate, rounds_for};
 use crate::swarm::service::{Order, Service};
@@ -89,7 +89,8 @@ fn compare_idle(settings: &Settings, other: &Path, report: &mut Report) -> anyho
             Build::This => ours.hosts(),
             Build::Other => others.hosts(),
         };
-        let used = || hosts.iter().map(|host| cpu_seconds(host.jacod().pid()?)).sum::<anyhow::Result<f64>>();
+        let used =
+            || hosts.iter().map(|host| with_children(host.jacod().pid()?, cpu_seconds)).sum::<anyhow::Result<f64>>();
         let (before, began) = (used()?, Instant::now());
         // Most periodic tasks run at this interval or more often.
         wait(settings.seconds(10.0, 5.0));

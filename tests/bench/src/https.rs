@@ -15,7 +15,7 @@ use crate::engine::{Engine, require_docker};
 use crate::ingress::{p99_latency, publish, wrk};
 use crate::network::when_ready;
 use crate::node::{Node, free_addresses};
-use crate::process::{Process, cpu_seconds, memory};
+use crate::process::{Process, cpu_seconds, memory, with_children};
 use crate::report::{Measure, Report, Row, Threshold};
 use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::Load;
@@ -210,15 +210,7 @@ impl Proxies {
 impl Server {
     /// Returns how much a metric of the server's processes grows while the client opens its connections.
     fn growth(&self, count: u32, mode: &str, metric: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
-        let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid))?;
-        let sum = || {
-            workers
-                .split_whitespace()
-                .filter_map(|pid| pid.parse().ok())
-                .chain([self.pid])
-                .map(metric)
-                .sum::<anyhow::Result<f64>>()
-        };
+        let sum = || with_children(self.pid, metric);
         let before = sum()?;
         let arguments =
             ["-c", include_str!("tls_client.py"), &self.address.port().to_string(), &count.to_string(), mode];

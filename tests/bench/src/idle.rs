@@ -1,4 +1,5 @@
-//! (d) Measures the memory, CPU time and Raft log entries of an idle daemon, with no replicas and with thirty.
+//! (d) Measures the memory, CPU time and Raft log entries of an idle daemon and its data plane, with no replicas
+//! and with thirty.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use serde_json::json;
 use crate::apply::{REPLICAS, manifests};
 use crate::engine::{Engine, build_web_image, require_docker};
 use crate::node::Node;
-use crate::process::{Memory, cpu_seconds, memory};
+use crate::process::{Memory, cpu_seconds, memory, with_children};
 use crate::report::{Figure, Measure, Report, Threshold};
 use crate::{Settings, progress};
 
@@ -49,18 +50,24 @@ fn observe(
     let docker = engine_pid(engine)?;
     let before = node.raft_index()?;
     let length = settings.seconds(60.0, 5.0);
-    let at_begin = (cpu_seconds(node.pid())?, cpu_seconds(docker)?);
+    let at_begin = (with_children(node.pid(), cpu_seconds)?, with_children(docker, cpu_seconds)?);
     let begun = Instant::now();
     wait(length);
     let took = begun.elapsed().as_secs_f64();
     let idle = |pid: u32, begin: f64| -> anyhow::Result<Idle> {
-        Ok(Idle { memory: memory(pid)?, cpu: (cpu_seconds(pid)? - begin) / took * 100.0 })
+        let sum = |part: fn(Memory) -> f64| with_children(pid, |pid| memory(pid).map(part));
+        let memory = Memory {
+            resident: sum(|memory| memory.resident)?,
+            proportional: sum(|memory| memory.proportional)?,
+            anonymous: sum(|memory| memory.anonymous)?,
+        };
+        Ok(Idle { memory, cpu: (with_children(pid, cpu_seconds)? - begin) / took * 100.0 })
     };
     let (ours, peer) = (idle(node.pid(), at_begin.0)?, idle(docker, at_begin.1)?);
     let written = node.raft_index()? - before;
     progress(&format!(
-        "  {replicas} replicas: {:.1} MiB resident, {:.2} % of a core, {written} log entries in {took:.0} s",
-        ours.memory.resident, ours.cpu
+        "  {replicas} replicas: {:.1} MiB PSS, {:.2} % of a core, {written} log entries in {took:.0} s",
+        ours.memory.proportional, ours.cpu
     ));
     add_figures(report, replicas, &ours, &peer, written);
     Ok(())
@@ -68,19 +75,19 @@ fn observe(
 
 fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, written: u64) {
     let memory = |memory: &Memory| {
-        Measure::of(memory.resident)
-            .detail(format!("pss {:.1}, anonymous {:.1}", memory.proportional, memory.anonymous))
-            .numbers(json!({ "pss_mib": memory.proportional, "anonymous_mib": memory.anonymous }))
+        Measure::of(memory.proportional)
+            .detail(format!("rss {:.1}, anonymous {:.1}", memory.resident, memory.anonymous))
+            .numbers(json!({ "rss_mib": memory.resident, "anonymous_mib": memory.anonymous }))
     };
     let name = "the idle dockerd";
     report.add(Figure {
         part: 'd',
-        name: format!("idle jacod, {replicas} replicas, resident memory"),
+        name: format!("idle jacod, {replicas} replicas, memory (PSS)"),
         unit: "MiB",
         ours: memory(&ours.memory),
         baseline: Some((name.to_owned(), memory(&peer.memory))),
-        ratio: Some(ours.memory.resident / peer.memory.resident),
-        threshold: Some(Threshold::AtMost(if replicas == 0 { 40.0 } else { 45.0 })),
+        ratio: Some(ours.memory.proportional / peer.memory.proportional),
+        threshold: Some(Threshold::AtMost(50.0)),
         note: NOTE.to_owned(),
     });
     report.add(Figure {

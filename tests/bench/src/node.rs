@@ -45,9 +45,9 @@ impl Node {
         Ok(node)
     }
 
-    /// Kills the daemon, and starts this `jacod` binary on the same data directory.
+    /// Stops the daemon and its data plane, and starts this `jacod` binary on the same data directory.
     pub(crate) fn restart_as(&mut self, jacod: &Path) -> anyhow::Result<()> {
-        self.process.kill()?;
+        self.process.stop();
         self.process = start_daemon(jacod, self.dir.path())?;
         self.wait_until_up()
     }

@@ -54,10 +54,9 @@ impl Process {
     pub(crate) fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
-}
 
-impl Drop for Process {
-    fn drop(&mut self) {
+    /// Sends SIGTERM, and SIGKILL after the grace period. Returns when the process has exited.
+    pub(crate) fn stop(&mut self) {
         if self.has_exited() {
             return;
         }
@@ -73,6 +72,12 @@ impl Drop for Process {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.stop();
     }
 }
 
@@ -92,6 +97,14 @@ pub(crate) fn memory(pid: u32) -> anyhow::Result<Memory> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context("no memory map of the process")?;
     let of = |key| mebibytes(&text, key);
     Ok(Memory { resident: of("Rss:")?, proportional: of("Pss:")?, anonymous: of("Anonymous:")? })
+}
+
+/// Sums a metric over a process and its children, such as `jacod` and its data plane, or nginx and its workers.
+pub(crate) fn with_children(pid: u32, metric: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).context("the process is gone")?.flatten();
+    let children =
+        String::from_iter(threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("children"))));
+    children.split_whitespace().filter_map(|child| child.parse().ok()).chain([pid]).map(metric).sum()
 }
 
 /// Returns the peak RSS of a process since [`reset_peak_memory`], in MiB.

@@ -15,7 +15,7 @@ use jaco_lab::{Host, LockError, need};
 
 use crate::clock::timed;
 use crate::idle::wait;
-use crate::process::{cpu_seconds, memory};
+use crate::process::{cpu_seconds, memory, with_children};
 use crate::report::Report;
 use crate::stats::median;
 use crate::{Settings, progress};
@@ -90,7 +90,7 @@ fn start_replicas(settings: &Settings, site: &TestCluster, measured: &mut Measur
     // Let earlier work finish first: the daemon's idle threads exit after ten seconds.
     let settling = settings.seconds(12.0, 2.0);
     // Read all daemons, because any node may be the leader afterwards.
-    let memories = || read_daemons(site, |pid| Ok(memory(pid)?.anonymous));
+    let memories = || read_daemons(site, |pid| with_children(pid, |pid| Ok(memory(pid)?.anonymous)));
     let (projects, replicas) = (workload::large(measured.nodes)?, measured.nodes * REPLICAS_PER_NODE);
     wait(settling);
     let before = memories()?;
@@ -178,10 +178,10 @@ fn time_commands(settings: &Settings, follower: &Host, measured: &mut Measured) 
 /// Runs `work`, and returns the CPU time that the daemons used meanwhile; `None` if the leader changed.
 fn cpu_during(site: &TestCluster, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Option<CpuUsage>> {
     let leader = site.leader()?;
-    let before = read_daemons(site, cpu_seconds)?;
+    let before = read_daemons(site, |pid| with_children(pid, cpu_seconds))?;
     let begun = Instant::now();
     work()?;
-    let after = read_daemons(site, cpu_seconds)?;
+    let after = read_daemons(site, |pid| with_children(pid, cpu_seconds))?;
     let length = begun.elapsed().as_secs_f64();
     if site.leader()?.number() != leader.number() {
         progress(&format!("  round excluded: {} lost leadership", leader.name()));

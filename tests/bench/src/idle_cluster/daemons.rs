@@ -14,7 +14,7 @@ use jaco_lab::Host;
 use crate::cluster::{Cluster, MEMBERS, Ours};
 use crate::hosts::start_lab;
 use crate::idle::wait;
-use crate::process::{context_switches, cpu_seconds};
+use crate::process::{context_switches, cpu_seconds, with_children};
 use crate::report::{FailedRound, Report, Row, Threshold};
 use crate::rounds::{MANY_ROUNDS, Series};
 use crate::swarm::test_cluster::{Side, TestCluster};
@@ -170,7 +170,11 @@ impl Watched {
 
 impl Counters {
     fn of(pid: u32) -> anyhow::Result<Counters> {
-        Ok(Counters { read_at: Instant::now(), seconds: cpu_seconds(pid)?, switches: context_switches(pid)? })
+        Ok(Counters {
+            read_at: Instant::now(),
+            seconds: with_children(pid, cpu_seconds)?,
+            switches: context_switches(pid)?,
+        })
     }
 
     fn since(&self, before: &Counters) -> Usage {
