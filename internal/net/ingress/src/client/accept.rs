@@ -50,9 +50,8 @@ pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener
 
 async fn sweep(worker: &Worker) {
     let max_idle = worker.shared.limits.upstream_idle_timeout;
-    let mut tick = tokio::time::interval(SWEEP_INTERVAL.min(max_idle));
     loop {
-        tick.tick().await;
+        tokio::time::sleep(SWEEP_INTERVAL.min(max_idle)).await;
         let upstreams = worker.shared.state().registry.all();
         for upstream in upstreams {
             upstream.sweep(worker.index, max_idle);
