@@ -94,7 +94,8 @@ impl Process {
     /// Stops the process, and waits until it has exited.
     pub(super) async fn stop(&self) {
         let _closed = self.kill_if_hung(self.call::<()>(Request::Stop, NO_DESCRIPTORS)).await;
-        let _best_effort = fs::remove_file(&self.socket);
+        // The request may have failed while the process is still running, in which case its socket must stay.
+        let _removed_if_exited = self.connect().await;
     }
 
     /// Waits for a response from the process, and kills the process if none arrives.
@@ -112,5 +113,22 @@ impl Process {
         kill_process(pid, Signal::KILL)?;
         let _closed = timeout(EXIT_TIMEOUT, response).await;
         Err(io::Error::other("the process was hung and has been killed"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_stop_removes_the_socket_only_once_the_process_has_exited() {
+        let dir = tempfile::tempdir().unwrap();
+        let process = Process::new(dir.path(), 1, 0);
+        let listener = tokio::net::UnixListener::bind(&process.socket).unwrap();
+        tokio::join!(process.stop(), async { drop(listener.accept().await) });
+        assert!(process.socket.exists(), "no daemon could find the process again");
+        drop(listener);
+        process.stop().await;
+        assert!(!process.socket.exists());
     }
 }
