@@ -51,13 +51,15 @@ impl Manager {
             duplicates.push(copy);
             names.push(name);
         }
+        // One `exec` for each redirection: bash saves a redirected descriptor as 10 or above, and closes that number
+        // after the command, even if a later redirection of the same command has assigned it.
         let moves: String = duplicates
             .iter()
             .enumerate()
-            .map(|(index, descriptor)| format!("{}<&{1} {1}<&- ", index + 3, descriptor.as_raw_fd()))
+            .map(|(index, descriptor)| format!("exec {}<&{1}; exec {1}<&-; ", index + 3, descriptor.as_raw_fd()))
             .collect();
         let options = options
-            .before_exec(&format!("exec {moves}; export LISTEN_PID=$$"))
+            .before_exec(&format!("{moves}export LISTEN_PID=$$"))
             .env("LISTEN_FDS", &names.len().to_string())
             .env("LISTEN_FDNAMES", &names.join(":"))
             .env("NOTIFY_SOCKET", NOTIFY_SOCKET);
