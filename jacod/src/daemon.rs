@@ -50,14 +50,15 @@ use self::cycle::CycleEnd;
 use self::process::Process;
 use crate::config::Config;
 use crate::logging::Logging;
+use crate::sockets::Inherited;
 use crate::{node_address, startup_check, wipe};
 
 /// How long to wait for containers to stop between cycles if Docker is failing.
 const CONTAINERS_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the daemon until it receives a signal or a fatal error occurs.
-pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> {
-    let mut process = Process::start(config, logging)?;
+pub(crate) async fn run(config: Config, logging: Logging, inherited: Inherited) -> anyhow::Result<()> {
+    let mut process = Process::start(config, logging, inherited)?;
     loop {
         match run_cycle(&mut process).await? {
             CycleEnd::Stop => return Ok(()),

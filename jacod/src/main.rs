@@ -68,6 +68,7 @@ use sd_notify::NotifyState;
 
 use crate::config::{ClusterSettings, Config, HostEnvironment, interfaces};
 use crate::logging::Logging;
+use crate::sockets::Inherited;
 
 /// The daemon's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -242,6 +243,7 @@ fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {
 }
 
 fn run_daemon(config: Config) -> anyhow::Result<()> {
+    let inherited = Inherited::take().context("cannot inherit the sockets from systemd")?;
     allocator::limit_retained_memory();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -250,7 +252,7 @@ fn run_daemon(config: Config) -> anyhow::Result<()> {
         .thread_name("jacod")
         .build()?;
     let logging = runtime.block_on(async { Logging::start(&config) })?;
-    runtime.block_on(daemon::run(config, logging))
+    runtime.block_on(daemon::run(config, logging, inherited))
 }
 
 fn run_freezer(socket: &std::path::Path) -> anyhow::Result<()> {

@@ -57,6 +57,9 @@ pub(crate) enum SocketError {
 
 impl Inherited {
     /// Takes ownership of the file descriptors that systemd passed, if any.
+    ///
+    /// Call this while the process has no descriptor of its own. If `LISTEN_FDS` counts one that was not passed, the
+    /// call then fails, instead of taking over a descriptor that has reused the number.
     #[allow(unsafe_code)]
     pub(crate) fn take() -> std::io::Result<Inherited> {
         let mut inherited = Inherited::default();

@@ -38,13 +38,12 @@ pub(super) struct StopSignals {
 
 impl Process {
     /// Completes any operation that an earlier process left unfinished, and inherits or binds the sockets.
-    pub(super) fn start(config: Config, logging: Logging) -> anyhow::Result<Process> {
+    pub(super) fn start(config: Config, logging: Logging, mut inherited: Inherited) -> anyhow::Result<Process> {
         // Lock first: a second daemon must not touch the sockets of the running one.
         let lock = data_dir::lock(&config.data_dir)?;
         jaco_controlplane::Staging::finish(&lock).context("cannot finish an interrupted restore or recovery")?;
         jaco_controlplane::finish_moving_aside(&config.data_dir, SystemClock::new().now_ms())
             .context("cannot move aside the state of the cluster that this node left")?;
-        let mut inherited = Inherited::take().context("cannot inherit the sockets from systemd")?;
         let control = inherited.control(&config.unix_socket)?;
         control.set_nonblocking(true)?;
         let listeners = Listeners::bind(&config)?;

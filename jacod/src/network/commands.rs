@@ -13,8 +13,9 @@ use crate::sockets::Inherited;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
+    let mut inherited = Inherited::take()?;
     crate::logging::start_for_helper(config)?;
-    let (listener, idle) = match Inherited::take()?.helper() {
+    let (listener, idle) = match inherited.helper() {
         Some(listener) => (listener, IDLE_TIMEOUT),
         None => (crate::sockets::bind_control(&config.helper_socket())?, Duration::MAX),
     };

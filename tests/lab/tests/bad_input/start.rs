@@ -73,6 +73,11 @@ pub(crate) fn an_invalid_configuration_is_rejected_and_the_key_is_named(
         ensure!(errors.contains("jacod.yaml"), "{addition:?}: the file is not named in {errors}");
     }
     expect_start_failure(node, directory.path(), &[0xff, 0xfe, 0x00, 0x9f, 0x92, 0x96])?;
+    std::fs::write(directory.path().join("jacod.yaml"), &good)?;
+    let script =
+        format!("LISTEN_PID=$$ LISTEN_FDS=1 exec jacod --config {}/jacod.yaml 3<&-", directory.path().display());
+    let errors = node.host().run_within(Duration::from_secs(20), &["sh", "-c", &script])?.stderr;
+    ensure!(errors.contains("cannot inherit the sockets"), "a socket that was not passed is reported as {errors}");
     let exists = |name| directory.path().join(name).exists();
     ensure!(!exists("data") && !exists("jaco.sock"), "a refused start left something behind");
     Ok(())
