@@ -91,6 +91,15 @@ impl Process {
         }
     }
 
+    /// Returns whether the process has exited, or does so within [`EXIT_TIMEOUT`].
+    pub(super) async fn has_exited(&self) -> bool {
+        match self.connect().await {
+            // Only the exit closes a connection on which no request was sent.
+            Ok(stream) => timeout(EXIT_TIMEOUT, frame::receive(&stream)).await.is_ok(),
+            Err(error) => matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound),
+        }
+    }
+
     /// Stops the process, and waits until it has exited.
     pub(super) async fn stop(&self) {
         let _closed = self.kill_if_hung(self.call::<()>(Request::Stop, NO_DESCRIPTORS)).await;
@@ -130,5 +139,15 @@ mod tests {
         drop(listener);
         process.stop().await;
         assert!(!process.socket.exists());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_has_exited_only_if_its_socket_is_closed() {
+        let dir = tempfile::tempdir().unwrap();
+        let process = Process::new(dir.path(), 1, 0);
+        let listener = std::os::unix::net::UnixListener::bind(&process.socket).unwrap();
+        assert!(!process.has_exited().await);
+        drop(listener);
+        assert!(process.has_exited().await && process.has_exited().await, "with and without the socket file");
     }
 }

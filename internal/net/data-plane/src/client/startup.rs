@@ -69,7 +69,8 @@ impl DataPlane {
     async fn attach_all(&self, request: &Request) -> io::Result<(Vec<Attached>, Option<SocketMap>)> {
         let (mut all, mut serving) = (Vec::new(), None);
         let processes = Process::list(&self.directory)?;
-        for attached in join_all(processes.iter().rev().map(|process| process.attach(request))).await {
+        let results = join_all(processes.iter().map(|process| process.attach(request))).await;
+        for (process, attached) in processes.iter().zip(results).rev() {
             match attached {
                 Ok((attached, sockets)) => {
                     if !attached.status.is_draining {
@@ -77,7 +78,9 @@ impl DataPlane {
                     }
                     all.push(attached);
                 }
-                Err(error) => tracing::debug!(%error, "a data plane process has exited"),
+                Err(error) if process.has_exited().await => tracing::debug!(%error, "a data plane process has exited"),
+                // If it were ignored, it would keep accepting connections without receiving tables.
+                Err(error) => return Err(error),
             }
         }
         Ok((all, serving))
