@@ -30,7 +30,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     // `pkill jacod` and a Ctrl-C in the daemon's terminal must reach only the daemon, which decides what happens here.
     rustix::thread::set_name(c"jaco-data-plane")?;
     let _has_own_session = rustix::process::setsid();
-    let set_log_level = logging::start_for_data_plane()?;
+    let log = logging::start_for_data_plane()?;
     let setup = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     setup.set_nonblocking(true)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -42,7 +42,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
             stop.cancel();
             std::future::pending().await
         };
-        let serve = Box::pin(jaco_data_plane::serve(setup.try_into()?, stop.clone(), Box::new(set_log_level)));
+        let serve = Box::pin(jaco_data_plane::serve(setup.try_into()?, stop.clone(), log));
         tokio::select! {
             served = serve => served,
             never = on_signal => never,

@@ -12,6 +12,7 @@ use std::io::IsTerminal;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use jaco_data_plane::{Log, LogRecord, LogSender};
 use jaco_types::{ErrorCode, TRACE_TARGET, UserError};
 use tracing::Subscriber;
 use tracing_subscriber::layer::{Layered, SubscriberExt};
@@ -22,6 +23,7 @@ use crate::config::{Config, LogLevel};
 
 use journal::Journal;
 pub(crate) use recent::RecentLines;
+use recent::RecentLinesOfDaemon;
 use repeats::RepeatFilter;
 
 /// The subscriber below the filter: all outputs that receive the events that pass it.
@@ -52,7 +54,7 @@ impl Logging {
         let has_traces = traces.is_some();
         let recent = RecentLines::default();
         let in_memory = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
-        let outputs = RepeatFilter::default().and_then(in_memory).and_then(traces).and_then(output()?);
+        let outputs = RepeatFilter::default().and_then(in_memory).and_then(traces).and_then(output(None)?);
         let (subscriber, handle) = filtered(outputs.boxed(), filter(level, has_traces));
         subscriber.try_init()?;
         Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
@@ -62,27 +64,42 @@ impl Logging {
     pub(crate) fn recent(&self) -> &RecentLines {
         &self.recent
     }
+
+    /// Returns a function that writes the data plane's records to this process's outputs.
+    pub(crate) fn data_plane_writer(&self) -> impl Fn(LogRecord) + Send + Sync + use<> {
+        let (recent, journal) = (self.recent.clone(), Journal::open(None).ok());
+        move |record| match record {
+            LogRecord::Json(line) => recent.push(&line),
+            LogRecord::Journal(entry) => journal.iter().for_each(|journal| journal.write(&entry)),
+        }
+    }
 }
 
 /// Initializes logging for a helper process, which exports no traces.
 pub(crate) fn start_for_helper(config: &Config) -> Result<(), anyhow::Error> {
-    let (subscriber, _) = filtered(output()?, filter(config.log_level, false));
+    let (subscriber, _) = filtered(output(None)?, filter(config.log_level, false));
     Ok(subscriber.try_init()?)
 }
 
-/// Initializes logging for the data plane process. Returns a function that sets the level by its name.
-pub(crate) fn start_for_data_plane() -> Result<impl Fn(&str) + Send + Sync, anyhow::Error> {
-    let outputs = RepeatFilter::default().and_then(output()?);
+/// Initializes logging for the data plane process.
+pub(crate) fn start_for_data_plane() -> Result<Log, anyhow::Error> {
+    let mut log = Log::default();
+    let daemon = log.sender.clone();
+    let in_memory = tracing_subscriber::fmt::layer().json().flatten_event(true);
+    let in_memory = in_memory.with_writer(move || RecentLinesOfDaemon(daemon.clone()));
+    let outputs = RepeatFilter::default().and_then(in_memory).and_then(output(Some(log.sender.clone()))?);
     let (subscriber, handle) = filtered(outputs.boxed(), filter(LogLevel::Info, false));
     subscriber.try_init()?;
-    Ok(move |name: &str| {
+    log.set_level = Box::new(move |name| {
         let _best_effort = LogLevel::parse(name).map(|level| handle.reload(filter(level, false)));
-    })
+    });
+    Ok(log)
 }
 
-fn output() -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
+/// `daemon` writes journal entries on behalf of this process.
+fn output(daemon: Option<LogSender>) -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
     Ok(match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
-        Target::Journal => Journal::open()?.boxed(),
+        Target::Journal => Journal::open(daemon)?.boxed(),
         Target::Json => {
             tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed()
         }

@@ -6,6 +6,7 @@ use std::fmt::{self, Write};
 use std::io;
 use std::os::unix::net::UnixDatagram;
 
+use jaco_data_plane::{LogRecord, LogSender};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -25,15 +26,22 @@ const REASONS: [&str; 2] = ["error", "reason"];
 #[derive(Debug)]
 pub(super) struct Journal {
     socket: UnixDatagram,
+    /// Set in the data plane, whose entries the daemon writes while it is responding.
+    daemon: Option<LogSender>,
 }
 
 impl Journal {
     /// Fails if there is no journal.
-    pub(super) fn open() -> io::Result<Journal> {
-        let journal = Journal { socket: UnixDatagram::unbound()? };
+    pub(super) fn open(daemon: Option<LogSender>) -> io::Result<Journal> {
+        let journal = Journal { socket: UnixDatagram::unbound()?, daemon };
         // The journal ignores an empty entry, so this only tests whether the journal exists.
         journal.socket.send_to(&[], SOCKET)?;
         Ok(journal)
+    }
+
+    pub(super) fn write(&self, entry: &[u8]) {
+        // A failure cannot be reported, because it would have to be logged.
+        let _ = self.socket.send_to(entry, SOCKET);
     }
 }
 
@@ -41,8 +49,10 @@ impl<S: Subscriber> Layer<S> for Journal {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        // A failure cannot be reported, because it would have to be logged.
-        let _ = self.socket.send_to(&entry(event.metadata(), &fields), SOCKET);
+        let entry = entry(event.metadata(), &fields);
+        if !self.daemon.as_ref().is_some_and(|daemon| daemon.send(LogRecord::Journal(entry.clone()))) {
+            self.write(&entry);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use jaco_data_plane::{LogRecord, LogSender};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Maximum total size of the buffered lines.
@@ -26,7 +27,7 @@ impl RecentLines {
         lines.lines.iter().flatten().copied().collect()
     }
 
-    fn push(&self, line: &[u8]) {
+    pub(super) fn push(&self, line: &[u8]) {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.bytes += line.len();
         lines.lines.push_back(line.to_vec());
@@ -54,6 +55,20 @@ impl<'a> MakeWriter<'a> for RecentLines {
 
     fn make_writer(&'a self) -> RecentLines {
         self.clone()
+    }
+}
+
+/// Adds the data plane's lines to the daemon's [`RecentLines`]. They are dropped while the daemon is not responding.
+pub(super) struct RecentLinesOfDaemon(pub(super) LogSender);
+
+impl io::Write for RecentLinesOfDaemon {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.send(LogRecord::Json(line.to_vec()));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -42,6 +42,7 @@ async fn names_types_and_labels() {
         failed_requests: crate::failed_requests::queue().0,
         dashboard: crate::dashboard_site::queue().0,
         log_level: Box::new(String::new),
+        log: Box::new(drop),
     };
     let data_plane = Arc::new(DataPlane::new(folder.path().join("data-plane"), channels));
     let supervisor = Supervisor::new();

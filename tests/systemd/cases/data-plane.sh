@@ -67,6 +67,7 @@ restart_kill_and_upgrade() {
     says "to ${next:?}" on 3 jaco self-upgrade --url "${releases:?}/same-level"
     prints 2 data_planes 3
     says 'jaco_data_plane_draining 1' on 3 curl -fsS localhost:7002/metrics
+    soon says 'draining this one' on 3 journalctl -u jaco SUBSYSTEM=data_plane
 }
 
 restarts_kills_and_an_upgrade_drop_no_connection() {

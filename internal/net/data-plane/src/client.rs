@@ -22,6 +22,7 @@ pub use self::startup::{Launcher, Session, Startup};
 use self::totals::Totals;
 use crate::dashboard::DashboardConnection;
 use crate::frame::NO_DESCRIPTORS;
+use crate::log::LogRecord;
 use crate::protocol::Request;
 use crate::sockets::Sockets;
 
@@ -47,6 +48,8 @@ pub struct Channels {
     pub dashboard: mpsc::Sender<DashboardConnection>,
     /// Returns the daemon's log level, which the data plane adopts.
     pub log_level: Box<dyn Fn() -> String + Send + Sync>,
+    /// Writes one of the data plane's log records to the daemon's log.
+    pub log: Box<dyn Fn(LogRecord) + Send + Sync>,
 }
 
 /// Stops all processes that have their socket in `directory`, and waits until they have finished their in-flight

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   jacod: DataPlane  ── routing table, DNS names, heartbeats ──▶  jacod data-plane: serve()
-//!                     ◀── statistics, failed requests, dashboard requests, sockets of published ports ──
+//!                     ◀── statistics, log, failed requests, dashboard requests, sockets of published ports ──
 //! ```
 //!
 //! The data plane reads neither the cluster state nor `jacod.yaml`. It receives its settings, its tables and its
@@ -28,12 +28,14 @@
 mod client;
 mod dashboard;
 mod frame;
+mod log;
 mod protocol;
 mod server;
 mod sockets;
 
 pub use client::{Channels, DataPlane, Launcher, Session, Startup, stop_all, stop_orphans};
 pub use dashboard::DashboardConnection;
+pub use log::{Log, LogRecord, LogSender};
 pub use protocol::Settings;
 pub use server::serve;
 pub use sockets::{SocketName, Sockets};

@@ -18,6 +18,7 @@ use jaco_network::{DnsUpdate, ResolvedAddresses};
 use jaco_types::{NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 
+use crate::log::LogRecord;
 use crate::sockets::SocketName;
 
 /// The settings that a data plane process keeps for its lifetime. A change starts a new generation.
@@ -84,6 +85,7 @@ pub(crate) enum Event {
     Dashboard(IpAddr),
     /// A request is waiting for a service that is scaled to zero.
     Waiting,
+    Log(LogRecord),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use self::events::Queues;
 use crate::dashboard::{self, DashboardConnection};
 use crate::frame::{self, NO_DESCRIPTORS};
+use crate::log::{Log, LogSender};
 use crate::protocol::{Request, Settings, Setup};
 use crate::sockets::{SocketName, Sockets};
 
@@ -39,16 +40,14 @@ const MAX_QUEUED_FAILURES: usize = 256;
 /// The delay after a failed `accept`, because the process may be out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-type SetLogLevel = Box<dyn Fn(&str) + Send + Sync>;
-
 /// Runs the data plane until it has drained, or until the daemon or `stop` stops it. `setup` is the connection from the
 /// daemon that started this process.
 ///
 /// # Errors
 /// Fails if the daemon does not complete the setup, or if the ingress cannot start.
-pub async fn serve(setup: UnixStream, stop: CancellationToken, set_log_level: SetLogLevel) -> io::Result<()> {
+pub async fn serve(setup: UnixStream, stop: CancellationToken, log: Log) -> io::Result<()> {
     frame::send(&setup, &std::process::id(), NO_DESCRIPTORS).await?;
-    let started = start(&setup, stop, set_log_level).await;
+    let started = start(&setup, stop, log).await;
     // Serve even if the daemon has exited by now, because the next one attaches to this process.
     let _unheard = frame::send(&setup, &started.as_ref().map(drop).map_err(ToString::to_string), NO_DESCRIPTORS).await;
     drop(setup);
@@ -75,7 +74,8 @@ struct Server {
     drain: CancellationToken,
     stop: CancellationToken,
     log_level: Mutex<String>,
-    set_log_level: SetLogLevel,
+    set_log_level: Box<dyn Fn(&str) + Send + Sync>,
+    log: LogSender,
 }
 
 struct Started {
@@ -85,7 +85,7 @@ struct Started {
     dashboard_connections: mpsc::Sender<DashboardConnection>,
 }
 
-async fn start(setup: &UnixStream, stop: CancellationToken, set_log_level: SetLogLevel) -> io::Result<Started> {
+async fn start(setup: &UnixStream, stop: CancellationToken, log: Log) -> io::Result<Started> {
     let sockets = Arc::new(Sockets::default());
     let (identity, settings, routes, mut descriptors) = loop {
         let frame = frame::receive(setup).await?;
@@ -116,12 +116,13 @@ async fn start(setup: &UnixStream, stop: CancellationToken, set_log_level: SetLo
         ingress: Ingress::start(options).map_err(io::Error::other)?,
         dns: DnsService::new(settings.dns_forwarders, settings.dns_forwarder_timeout),
         sockets,
-        queues: tokio::sync::Mutex::new(Queues { failed_requests, dashboard: dashboard_queue }),
+        queues: tokio::sync::Mutex::new(Queues { failed_requests, dashboard: dashboard_queue, log: log.records }),
         requests: Mutex::default(),
         drain: CancellationToken::new(),
         stop,
         log_level: Mutex::default(),
-        set_log_level,
+        set_log_level: log.set_level,
+        log: log.sender,
     });
     Ok(Started { server, listener, dashboard_requests, dashboard_connections })
 }
@@ -166,6 +167,7 @@ impl Server {
     async fn run_until_exit(&self) {
         tokio::select! {
             () = self.stop.cancelled() => {
+                self.log.close();
                 self.ingress.stop(STOP_TIMEOUT).await;
                 // The ports must be free by the time that the daemon sees its connection close.
                 return self.release_sockets();
@@ -257,6 +259,7 @@ impl Server {
                 if std::mem::replace(&mut *lock(&self.log_level), log_level.clone()) != log_level {
                     (self.set_log_level)(&log_level);
                 }
+                self.log.record_heartbeat();
                 self.ingress.reset_table_age();
                 return Ok(json!(self.ingress.stats()));
             }

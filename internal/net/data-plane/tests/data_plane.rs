@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use jaco_data_plane::{Channels, DashboardConnection, DataPlane, Settings, SocketName, Sockets, Startup};
-use jaco_ingress::{Backend, Endpoint, PortRule, RouteRule, Table, VersionedTable};
+use jaco_data_plane::{
+    Channels, DashboardConnection, DataPlane, Log, LogRecord, LogSender, Settings, SocketName, Sockets, Startup,
+};
+use jaco_ingress::{AccessLogTarget, Backend, Endpoint, PortRule, RouteRule, Table, VersionedTable};
 use jaco_testkit::eventually;
 use jaco_types::{DeploymentName, Protocol, ServiceName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,6 +36,7 @@ struct Host {
 
 struct Server {
     stop: CancellationToken,
+    log: LogSender,
     thread: std::thread::JoinHandle<()>,
 }
 
@@ -43,6 +46,7 @@ struct Daemon {
     http: SocketAddr,
     tables: watch::Sender<Option<VersionedTable>>,
     dashboard: mpsc::Receiver<DashboardConnection>,
+    log: mpsc::UnboundedReceiver<LogRecord>,
     task: JoinSet<()>,
 }
 
@@ -97,12 +101,13 @@ impl Host {
             let (ours, theirs) = UnixStream::pair()?;
             theirs.set_nonblocking(true)?;
             let stop = CancellationToken::new();
-            let stopped = stop.clone();
+            let (stopped, server_log) = (stop.clone(), Log::default());
+            let log = server_log.sender.clone();
             let thread = std::thread::spawn(move || {
-                let serve = async { jaco_data_plane::serve(theirs.try_into()?, stopped, Box::new(|_| {})).await };
+                let serve = async { jaco_data_plane::serve(theirs.try_into()?, stopped, server_log).await };
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(serve).unwrap();
             });
-            servers.lock().unwrap().push(Server { stop, thread });
+            servers.lock().unwrap().push(Server { stop, log, thread });
             Ok(ours)
         };
         let settings = Settings {
@@ -114,7 +119,8 @@ impl Host {
             dns_forwarders: Vec::new(),
             dns_forwarder_timeout: LONG,
         };
-        Startup { build: build.to_owned(), settings, access_log: None, launcher: Box::new(launch) }
+        let access_log = Some(AccessLogTarget::File(self.dir.path().join("access.log")));
+        Startup { build: build.to_owned(), settings, access_log, launcher: Box::new(launch) }
     }
 
     /// Starts a daemon as on a host without systemd: it has only the sockets that a data plane gives it.
@@ -122,6 +128,7 @@ impl Host {
         let sockets = Arc::new(Sockets::default());
         let tables = watch::Sender::new(Some(VersionedTable { index: Some(1), table: Arc::new(self.table("c")) }));
         let (dashboard_sender, dashboard) = mpsc::channel(1);
+        let (log_sender, log) = mpsc::unbounded_channel();
         let channels = Channels {
             sockets: Arc::clone(&sockets),
             routes: tables.subscribe(),
@@ -129,6 +136,7 @@ impl Host {
             failed_requests: mpsc::channel(1).0,
             dashboard: dashboard_sender,
             log_level: Box::new(String::new),
+            log: Box::new(move |record| drop(log_sender.send(record))),
         };
         let data_plane = Arc::new(DataPlane::new(self.dir.path().to_owned(), channels));
         data_plane.adopt_sockets().await.unwrap();
@@ -146,7 +154,7 @@ impl Host {
         });
         let port = SocketName::Port(Protocol::Tcp, self.port);
         eventually("the daemon holds the published port", async || sockets.address(port).is_some()).await;
-        Daemon { data_plane, http: sockets.address(SocketName::Http).unwrap(), tables, dashboard, task }
+        Daemon { data_plane, http: sockets.address(SocketName::Http).unwrap(), tables, dashboard, log, task }
     }
 
     async fn connect_to_port(&self) -> TcpStream {
@@ -335,4 +343,28 @@ async fn a_dashboard_request_waits_for_the_daemon_and_keeps_its_client_address()
     };
     let (response, ()) = tokio::join!(send(http, request), respond);
     assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(r#"192.0.2.7 POST /a?b b"body""#), "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_records_reach_the_daemon() {
+    let host = Host::new().await;
+    let mut daemon = host.start_daemon("1").await;
+    let (log, record) = (host.servers.lock().unwrap()[0].log.clone(), LogRecord::Journal(b"MESSAGE=a\n".to_vec()));
+    eventually("the record is queued", async || log.send(record.clone())).await;
+    assert_eq!(daemon.log.recv().await, Some(record));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_access_log_is_written_and_reopened_after_a_rotation() {
+    let host = Host::new().await;
+    let daemon = host.start_daemon("1").await;
+    let path = host.dir.path().join("access.log");
+    for _ in 0..2 {
+        eventually("a request is logged", async || {
+            assert_eq!(status(daemon.http).await, "200");
+            std::fs::read_to_string(&path).is_ok_and(|log| log.contains("a.example"))
+        })
+        .await;
+        std::fs::rename(&path, path.with_extension("old")).unwrap();
+    }
 }

@@ -26,6 +26,7 @@ pub(super) async fn start(process: &Process, node: NodeId, trust: Option<&Trust>
     let (failures, failed_requests) = failed_requests::queue();
     let (dashboard, dashboard_requests) = dashboard_site::queue();
     let (resolver, logging) = (ResolverLink::default(), Arc::clone(&process.logging));
+    let log = process.logging.data_plane_writer();
     let channels = Channels {
         sockets: Arc::clone(sockets),
         routes: routes.tables(),
@@ -33,6 +34,7 @@ pub(super) async fn start(process: &Process, node: NodeId, trust: Option<&Trust>
         failed_requests: failures,
         dashboard,
         log_level: Box::new(move || logging.level()),
+        log: Box::new(log),
     };
     let data_plane = Arc::new(DataPlane::new(data_plane::directory(config), channels));
     // Any `jaco` command starts the daemon, so ports 80 and 443 are bound only once the node is part of a cluster.

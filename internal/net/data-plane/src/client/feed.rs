@@ -122,6 +122,7 @@ impl DataPlane {
                 drop(connection.map(|connection| channels.dashboard.try_send(connection)));
             }
             Event::Waiting => self.refresh_stats().await,
+            Event::Log(record) => (channels.log)(record),
         }
     }
 

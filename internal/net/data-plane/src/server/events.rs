@@ -14,6 +14,7 @@ use tokio::sync::mpsc::Receiver;
 use super::Server;
 use crate::dashboard::DashboardConnection;
 use crate::frame::{NO_DESCRIPTORS, send};
+use crate::log::LogRecord;
 use crate::protocol::{Event, Status};
 use crate::sockets::SocketMap;
 
@@ -21,6 +22,7 @@ use crate::sockets::SocketMap;
 pub(super) struct Queues {
     pub(super) failed_requests: Receiver<FailedRequest>,
     pub(super) dashboard: Receiver<DashboardConnection>,
+    pub(super) log: Receiver<LogRecord>,
 }
 
 /// Sends the sockets and the status. Returns the sockets that were sent.
@@ -43,7 +45,7 @@ pub(super) async fn send_all(server: &Server, stream: &UnixStream) -> io::Result
     let (mut unavailable, mut resolved) = (server.ingress.unavailable_ports(), server.dns.resolved());
     unavailable.mark_changed();
     resolved.mark_changed();
-    let Queues { failed_requests, dashboard } = &mut *server.queues.lock().await;
+    let Queues { failed_requests, dashboard, log } = &mut *server.queues.lock().await;
     loop {
         let event = tokio::select! {
             Ok(()) = sockets.changed() => {
@@ -57,6 +59,7 @@ pub(super) async fn send_all(server: &Server, stream: &UnixStream) -> io::Result
             Ok(()) = unavailable.changed() => Event::UnavailablePorts(Vec::from_iter(unavailable.borrow().clone())),
             Ok(()) = resolved.changed() => Event::Resolved(resolved.borrow().clone()),
             Some(failed) = failed_requests.recv() => Event::Failed(Box::new(failed)),
+            Some(record) = log.recv() => Event::Log(record),
             () = server.ingress.until_request_waits() => Event::Waiting,
         };
         send(stream, &event, NO_DESCRIPTORS).await?;
