@@ -1,5 +1,5 @@
 //! Implements `volume`, which lists, backs up, restores, moves, removes and prunes deployment volumes, and selects the
-//! valid copy (the one that replicas use) of a volume that exists on several nodes.
+//! current copy (the one that replicas use) of a volume that exists on several nodes.
 
 pub(super) mod backup;
 mod data_loss;
@@ -37,7 +37,7 @@ pub enum Command {
     ///
     /// With --node, it can also create a volume before its deployment's first apply.
     Restore(restore::Arguments),
-    /// Make a node's copy the valid one. Nothing is deleted.
+    /// Make a node's copy the one that replicas use. Nothing is deleted.
     Use {
         #[command(flatten)]
         volume: VolumeSelector,
@@ -45,7 +45,8 @@ pub enum Command {
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
     },
-    /// Run a diverged, outdated or unused copy as a second deployment, to recover data from it.
+    /// Run a second deployment on a copy that is diverged, outdated or left over from scaling down, to recover its
+    /// data.
     ///
     /// The second deployment has the same secrets, but no routes, ports or jobs. The copy itself is kept.
     Open {
@@ -55,7 +56,7 @@ pub enum Command {
         #[arg(long = "as", value_name = "NAME")]
         second: String,
     },
-    /// Abandon the valid copy and start its replicas with an empty volume. Nothing is deleted.
+    /// Abandon the current copy and start its replicas with an empty volume. Nothing is deleted.
     StartEmpty {
         #[command(flatten)]
         volume: VolumeSelector,
@@ -79,7 +80,8 @@ pub enum Command {
         #[command(flatten)]
         countdown: Countdown,
     },
-    /// Delete unused anonymous volumes, including those of jobs and runs, and content that restores replaced.
+    /// Delete anonymous volumes that belong to no replica, including those of jobs and runs, and content that restores
+    /// replaced.
     Prune(prune::Arguments),
 }
 
@@ -183,7 +185,7 @@ async fn use_copy(
     let replaced = if old_host.is_empty() { String::new() } else { format!(", replacing the copy on {old_host}") };
     let name = name(&copy);
     print_result(
-        format!("The copy of {name} on {} is now the valid one{replaced}.", copy.host),
+        format!("The copy of {name} on {} is now the current one{replaced}.", copy.host),
         &name,
         &copy.host,
         invocation,

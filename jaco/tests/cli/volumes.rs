@@ -101,7 +101,7 @@ fn removal_warns_about_what_it_deletes_before_the_attempt() {
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));
     let mounted = UserError::new(ErrorCode::Conflict, "shop-db-0 mounts it");
     *fake.script.volumes.remove_rejection.lock().unwrap() = Some(jaco_proto::to_status(&mounted));
-    let warning = "Warning: this deletes shop/data on n2, the valid copy; without it, db will start with an empty \
+    let warning = "Warning: this deletes shop/data on n2, the current copy; without it, db will start with an empty \
                    volume. To back it up first, run `jaco volume backup shop/data FILE --node n2`\n";
     assert_eq!(remove().stderr, format!("{warning}Error: conflict: shop-db-0 mounts it\n"));
 

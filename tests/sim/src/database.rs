@@ -70,7 +70,7 @@ pub(crate) fn write_rows(world: &World) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the database is running. Also true if the node with the valid copy has been removed.
+/// Whether the database is running. Also true if the node with the current copy has been removed.
 pub(crate) fn has_recovered(view: &View, world: &World) -> bool {
     let home = view.copies_of(VOLUME).find(|copy| !copy.writers.is_empty()).map(|copy| copy.node);
     home.filter(|home| view.version::<jaco_types::Node>(&home.to_string()).is_some() && !world.is_abandoned(*home))

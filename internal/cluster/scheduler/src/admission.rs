@@ -46,7 +46,7 @@ pub(crate) fn excluded<'a>(
     for key in service.container.volumes() {
         let copies =
             Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
-        // If the valid copy is being abandoned, treat the copies that belong to no replica as outdated, because this
+        // If the current copy is being abandoned, treat the copies that belong to no replica as outdated, because this
         // pass marks them as such.
         let is_abandoned = service.reschedule != Reschedule::Always
             && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.abandons_volumes(copy.node));

@@ -5,7 +5,8 @@
 //! node, so two replicas may have their data on different nodes.
 //!
 //! Each node's volume is a *copy*, described by a `VolumeCopy` record. The replicas that write to a copy are its
-//! *writers*. A copy is *valid* until it is *abandoned* for another copy or an empty volume, which makes it *outdated*.
+//! *writers*. A copy is *current* (`CopyState::Valid`) until it is *abandoned* for another copy or an empty volume,
+//! which makes it *outdated*.
 
 pub(crate) mod anonymous;
 pub(crate) mod awaited;

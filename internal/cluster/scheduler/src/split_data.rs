@@ -312,8 +312,8 @@ pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
 }
 
-/// Whether `jaco volume open`, which starts a second deployment on this unused copy, would mount it. A per-replica
-/// volume cannot be opened, because no remaining replica mounts it.
+/// Whether `jaco volume open`, which starts a second deployment on a copy, would mount this one, whose replicas were
+/// removed by scaling down. A per-replica volume cannot be opened, because no remaining replica mounts it.
 pub fn can_open_unused_copy(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
     spec.volumes.keys().any(|key| spec.is_self_contained_volume(key) && spec.engine_volume(key) == copy.volume)
 }

@@ -3,8 +3,8 @@
 //!
 //! All of a deployment's volumes are downloaded before any of its services stops. No volume is replaced until all
 //! services that use them have stopped and all volumes are unpacked. A *copy* is one node's instance of a volume, and
-//! is *lost* if that node is down or was removed. A lost copy stays recorded as the valid one (the one that containers
-//! may use) until its replacement is complete, so its replicas wait until then.
+//! is *lost* if that node is down or was removed. A lost copy stays recorded as the current one (the one that
+//! containers may use) until its replacement is complete, so its replicas wait until then.
 
 mod new_node;
 mod plan;
@@ -268,7 +268,7 @@ impl Restore<'_> {
         self.mark_awaited_valid(&awaited).await
     }
 
-    /// Marks the copies that a restored cluster was waiting for as valid.
+    /// Marks the copies that a restored cluster was waiting for as current.
     async fn mark_awaited_valid(&self, steps: &[&Step]) -> Result<(), UserError> {
         if steps.is_empty() {
             return Ok(());
@@ -307,7 +307,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Marks the restored copy as valid. If the lost node may come back, its copy is marked as diverged: it is kept,
+    /// Marks the restored copy as current. If the lost node may come back, its copy is marked as diverged: it is kept,
     /// because it may hold writes that the backup lacks.
     async fn mark_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         let plan = |view: &View| {

@@ -58,7 +58,7 @@ impl From<MoveError> for UserError {
 pub(crate) enum ReceiveError {
     #[error("no service mounts {volume}")]
     NotMounted { volume: String },
-    #[error("it already has a valid copy of {volume}")]
+    #[error("it already has a current copy of {volume}")]
     HasValidCopy { volume: String },
     #[error(
         "it has {} MiB free for volumes, but the move needs {} MiB; free up space, or choose another node",

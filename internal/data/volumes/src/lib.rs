@@ -7,11 +7,11 @@
 //! # Records, state files and locks
 //!
 //! - The **record** ([`jaco_types::VolumeCopy`], in the cluster state from feature level 7) determines which copy is
-//!   authoritative. A copy is a volume on one node. It is *valid* (containers may use it), *outdated* (another copy has
-//!   replaced it) or *diverged* (replaced, but with writes that no other copy has). The record also says whether the
-//!   copy has been *written* to, and lists the replicas that it belongs to. The scheduler places a replica on the node
-//!   with its valid copy. The node's reconciler (`jaco_runtime`) checks the record again before each container start,
-//!   because a move may have committed since the replica was placed.
+//!   authoritative. A copy is a volume on one node. It is *current* (containers may use it), *outdated* (another copy
+//!   has replaced it) or *diverged* (replaced, but with writes that no other copy has). The record also says whether
+//!   the copy has been *written* to, and lists the replicas that it belongs to. The scheduler places a replica on the
+//!   node with its current copy. The node's reconciler (`jaco_runtime`) checks the record again before each container
+//!   start, because a move may have committed since the replica was placed.
 //! - The **state file** is a file that the node keeps for each volume. It describes what is on this disk, even if the
 //!   node's view of the cluster state is stale. It lists the project files that were unpacked there, and has one of
 //!   four phases:
@@ -57,12 +57,12 @@
 //! protect.
 //!
 //! The commit is a single scheduler transaction. It marks the source records as outdated and the destination records as
-//! valid, and deletes the replicas on the source node. The scheduler then recreates them next to their data. The source
-//! volume stays on its disk until an operator removes it, or a move back replaces it.
+//! current, and deletes the replicas on the source node. The scheduler then recreates them next to their data. The
+//! source volume stays on its disk until an operator removes it, or a move back replaces it.
 //!
 //! # Invariants
 //!
-//! - The source copy is authoritative until the commit, and the destination copy from then on. Two valid copies would
+//! - The source copy is authoritative until the commit, and the destination copy from then on. Two current copies would
 //!   each receive some of the writes.
 //! - The commit happens only after the destination has synced everything to disk. Otherwise a power failure there would
 //!   lose data.
@@ -77,9 +77,9 @@
 //!
 //! # Interrupted moves
 //!
-//! - Before step 7, because of the client, the network or a crash of either daemon: the source copy is still the valid
-//!   one. The lock is released, and the services continue with that copy. The destination node empties a volume that is
-//!   still `Receiving`. A volume that received its state file in step 6 stays until the next move or a removal.
+//! - Before step 7, because of the client, the network or a crash of either daemon: the source copy is still the
+//!   current one. The lock is released, and the services continue with that copy. The destination node empties a volume
+//!   that is still `Receiving`. A volume that received its state file in step 6 stays until the next move or a removal.
 //! - In step 7, with no response to the commit: the transaction may still be applied. The source node keeps the lock,
 //!   and proposes a second transaction that conflicts with the first. It returns once the cluster state contains one of
 //!   the two. If its store stops or the node is removed first, it returns without knowing the outcome, and the `Moved`

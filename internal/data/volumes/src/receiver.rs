@@ -69,7 +69,7 @@ pub(crate) async fn receive(
     drop(chunks);
     volume.take_over(&state_file).await?;
     output.send(confirmation(Step::LedgerOnDisk)).await;
-    // Keep the volume open, because a removal or restore would change the data that the commit makes valid.
+    // Keep the volume open, because a removal or restore would change the data that the commit makes current.
     messages.next().await;
     Ok(())
 }

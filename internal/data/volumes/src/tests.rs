@@ -76,7 +76,7 @@ async fn commit_without_a_response_keeps_services_stopped_until_its_outcome_is_k
     }
 }
 
-/// A removal or restore on the destination would change the data that the commit makes valid.
+/// A removal or restore on the destination would change the data that the commit makes current.
 #[tokio::test(start_paused = true)]
 async fn no_other_command_gets_the_new_copy_until_its_move_is_decided() {
     for (commit, node) in [(Commit::ArrivesAfter(8), NEW), (Commit::ArrivesAfter(600), OLD)] {

@@ -38,7 +38,7 @@ kinds! {
     DiskFull = "disk_full",
     /// Replicas are waiting because their data is missing, or was restored from a snapshot and is not accepted yet.
     DataWaits = "data_waits",
-    /// An unused copy of a volume contains writes that no other copy has.
+    /// An abandoned copy of a volume contains writes that no other copy has.
     DataDiverged = "data_diverged",
     /// A deployment update was aborted, or is paused after a failure.
     RolloutFailed = "rollout_failed",

@@ -23,7 +23,7 @@ pub(super) fn removal_warning(volume: &Volume, listing: &ListVolumesResponse) ->
             "including everything that a replica wrote to it before the service was scaled down".to_owned()
         }
         _ if !volume.services.is_empty() => {
-            format!("the valid copy; without it, {} will start with an empty volume", volume.services.join(", "))
+            format!("the current copy; without it, {} will start with an empty volume", volume.services.join(", "))
         }
         Some(used) if volume.is_older => format!(
             "an outdated copy; it may contain writes that the copy on {} lacks, unless a volume move left it behind",
@@ -64,7 +64,7 @@ mod tests {
         let older = Volume { is_older: true, ..on("b") };
         for (volume, expected) in [
             (Volume { is_scaled_down: true, ..used.clone() }, "wrote to it before the service was scaled down"),
-            (used, "on a, the valid copy; without it, db will start with an empty volume"),
+            (used, "on a, the current copy; without it, db will start with an empty volume"),
             (
                 Volume { divergence: Some(Default::default()), ..older.clone() },
                 "that no other copy has; `jaco volume open",

@@ -28,8 +28,8 @@ fn prunable<'a>(listing: &'a ListVolumesResponse, deployment: Option<&str>) -> V
         let mut missing_in_use = listing.missing.iter().filter(|missing| !missing.services.is_empty());
         missing_in_use.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
-    // Keep a copy if some node did not respond and no responding node has the valid copy (the one that replicas use).
-    // The valid copy may no longer exist on the unresponsive node.
+    // Keep a copy if some node did not respond and no responding node has the current copy (the one that replicas use).
+    // The current copy may no longer exist on the unresponsive node.
     let is_unconfirmed = |volume: &Volume| {
         let is_valid_copy = |other: &Volume| {
             !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)

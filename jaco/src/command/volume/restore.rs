@@ -159,7 +159,7 @@ async fn deployment_exists(client: &Client, deployment: &str, invocation: &Invoc
     Ok(response.deployments.iter().any(|found| found.name == deployment))
 }
 
-/// Marks a newly created volume as the valid copy (the one that replicas use). Without this, services that only read
+/// Marks a newly created volume as the current copy (the one that replicas use). Without this, services that only read
 /// the volume would not move to its node, nor would a replica that was scheduled elsewhere but has not started yet.
 async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let engine_name = volume.engine_name.clone();

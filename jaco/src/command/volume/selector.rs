@@ -2,7 +2,7 @@
 //!
 //! A *copy* is the data of a volume on one node. It is *outdated* if another copy has superseded it, and *diverged* if
 //! it also has writes that no other copy has. It is *missing* if the cluster has a record of it, but its data is gone
-//! or its node is down.
+//! or its node is down. `jaco volume list` calls a copy *unused* if scaling down removed its replicas.
 
 use clap::Args;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
@@ -13,8 +13,9 @@ use crate::view::volume::name;
 /// Selects a volume copy by name and node.
 #[derive(Debug, Args)]
 pub struct VolumeSelector {
-    /// Name from `jaco volume list`: shop/db, shop/./data or shop/cache-0:/data. `use` and `start-empty` also accept a
-    /// host path.
+    /// Name from `jaco volume list`: shop/db (volume db of deployment shop), shop/./data (its bind mount ./data) or
+    /// shop/cache-0:/data (the anonymous volume or file at /data in replica cache-0). `use` and `start-empty` also
+    /// accept a host path.
     volume: String,
     /// Node that holds the copy, if there are several copies.
     #[arg(long, value_name = "NODE")]
@@ -43,6 +44,7 @@ impl VolumeSelector {
     /// Returns the volume's copies on all nodes.
     fn copies<'a>(&self, listing: impl Iterator<Item = &'a Volume> + Clone) -> Vec<&'a Volume> {
         let given = &self.volume;
+        // If no volume has this name, read `shop/data` as `shop/./data`, the bind mount `./data` of deployment `shop`.
         let wanted = if listing.clone().any(|volume| name(volume) == *given) {
             given.clone()
         } else {
@@ -83,7 +85,7 @@ impl VolumeSelector {
         Ok(single)
     }
 
-    /// Like [`Self::find`], but searches only the diverged, outdated and unused copies.
+    /// Like [`Self::find`], but searches only the copies that are diverged, outdated or left over from scaling down.
     pub(super) fn find_superseded<'a>(&self, listing: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
         if let Some(host) = listing.unanswered.keys().find(is_named) {
@@ -95,7 +97,8 @@ impl VolumeSelector {
             Vec::from_iter(matching.iter().copied().filter(|volume| volume.is_older || volume.is_scaled_down));
         if superseded.is_empty() && !matching.is_empty() {
             let text = format!(
-                "{} has no diverged, outdated or unused copy on {}; see `jaco volume list`",
+                "{} has no copy on {} that is diverged, outdated or left over from scaling down; see \
+                 `jaco volume list`",
                 self.volume,
                 hosts(&matching)
             );
@@ -146,7 +149,8 @@ impl VolumeSelector {
             .ok_or_else(|| self.not_found())
     }
 
-    /// Returns the copy that `volume use` selects. A host path can exist on any node.
+    /// Returns the copy that `volume use` selects. For a host path, `--node` is required and may name any node, even
+    /// one that has no recorded copy.
     pub(super) fn copy_to_use(&self, listing: &ListVolumesResponse) -> Result<Volume, UserError> {
         if let Some(known) = self.copies(listing.paths.iter()).pop() {
             let text = format!("use --node to specify the node that has the data in {}", self.volume);
@@ -157,7 +161,8 @@ impl VolumeSelector {
             Ok(single) => return Ok(single.clone()),
             Err(error) => error,
         };
-        // Several copies of an anonymous volume can be on one node. In that case, the user must mean the unused copy.
+        // Several copies of an anonymous volume can be on one node. In that case, the user must mean the copy that no
+        // service mounts.
         let unused = Vec::from_iter(listing.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
         if self.node.is_some()
             && let Ok(single) = self.find(&unused)
@@ -167,8 +172,8 @@ impl VolumeSelector {
         Err(error)
     }
 
-    /// Returns the volume that a first apply would mount on the given node, if the cluster has no volume with that
-    /// name.
+    /// Returns the volume to create on `--node` for a restore that precedes the deployment's first `jaco apply`.
+    /// Returns `None` without `--node`, or if the cluster already knows the name.
     pub(super) fn for_first_apply(&self, listing: &ListVolumesResponse) -> Option<Volume> {
         let (deployment, key) = self.volume.split_once('/')?;
         let deployment = DeploymentName::new(deployment).ok()?;
@@ -203,8 +208,8 @@ impl VolumeSelector {
     ) -> Result<Option<Replacement<'a>>, UserError> {
         let node = self.node.as_deref();
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
-        // Match by Docker volume name, because copies created by different deployments have different names in
-        // commands.
+        // Match by Docker volume name. Commands call a copy `<deployment>/<key>`, so the copies of one Docker volume
+        // have different names if different deployments created them.
         let same_name = self.copies(listing.missing.iter().chain(&listing.volumes));
         let is_selected = |volume: &&Volume| same_name.iter().any(|copy| copy.engine_name == volume.engine_name);
         let [mut missing, present] =
@@ -319,6 +324,7 @@ mod tests {
         assert_eq!(choice(Some("down")).find_superseded(&listing).unwrap_err().code, ErrorCode::Unreachable);
     }
 
+    /// `volume use` selects the copy that no service mounts, to make it the current one.
     #[test]
     fn of_two_copies_on_the_named_node_the_unused_one_becomes_valid() {
         let listing = ListVolumesResponse { volumes: vec![copy("a", true), copy("a", false)], ..Default::default() };

@@ -3,9 +3,9 @@
 //! The volume may be a named volume, an anonymous volume, a host path, or a project file (a bind mount with a relative
 //! path) that a container has modified.
 //!
-//! These records enforce one invariant: **a container starts only on a valid copy**, which is one that no other copy
-//! has superseded. If that copy is missing, the replica waits and reports the recovery options. It starts on an empty
-//! volume only if an operator explicitly chooses that.
+//! These records enforce one invariant: **a container starts only on a current copy** ([`CopyState::Valid`]), which is
+//! one that no other copy has superseded. If that copy is missing, the replica waits and reports the recovery options.
+//! It starts on an empty volume only if an operator explicitly chooses that.
 
 mod owner;
 mod stored;
@@ -18,7 +18,7 @@ pub use self::owner::{DataOwner, OwnedData, OwnerIndex};
 use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ServiceName, VolumeName, time_text};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes
-/// or abandons the copy. A volume has several valid copies if several replicas write to it, each on its own node.
+/// or abandons the copy. A volume has several current copies if several replicas write to it, each on its own node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "stored::StoredCopy", into = "stored::StoredCopy")]
 pub struct VolumeCopy {
@@ -36,10 +36,10 @@ pub struct VolumeCopy {
     pub kind: CopyKind,
     /// Whether containers may start on the copy.
     pub state: CopyState,
-    /// Numbers the volume's copies in the order in which they became valid; 0 unless the copy [was
+    /// Numbers the volume's copies in the order in which they became current; 0 unless the copy [was
     /// selected](Self::was_chosen).
     pub generation: u64,
-    /// Whether a container or a restore has had write access, so that an empty volume is not a valid substitute.
+    /// Whether a container or a restore has had write access, so that an empty volume cannot replace the copy.
     pub is_written: bool,
     /// The archive of project files that the node last extracted into the copy (its seed).
     pub seed: Option<BlobId>,
@@ -65,7 +65,7 @@ pub enum CopyKind {
 /// Whether containers may start on a [`VolumeCopy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
-    /// Containers may start on the copy.
+    /// The copy is current: containers may start on it.
     Valid,
     /// The cluster was restored from a backup, and this copy has not been restored from the backup repository yet. Even
     /// global services and those with `reschedule: always` wait for it.
@@ -133,7 +133,7 @@ impl VolumeCopy {
     /// that mount the volume read-only must run on its node.
     pub const COMPOSE_IMPORT_GENERATION: u64 = 1;
 
-    /// Creates a valid copy that has not been used yet.
+    /// Creates a current copy that nothing has written to yet.
     pub fn new(volume: String, node: NodeId, deployment: DeploymentName, source: String) -> Self {
         VolumeCopy {
             volume,
@@ -149,7 +149,7 @@ impl VolumeCopy {
         }
     }
 
-    /// Creates a valid, unused copy of an anonymous volume or a writable file mount.
+    /// Like [`Self::new`], but for an anonymous volume or a writable file mount.
     pub fn unnamed(volume: String, node: NodeId, deployment: DeploymentName, owner: DataOwner) -> Self {
         let source = format!("{}-{}:{}", owner.service, owner.index, owner.data.path());
         VolumeCopy { kind: CopyKind::Unnamed(owner), ..VolumeCopy::new(volume, node, deployment, source) }
@@ -206,7 +206,8 @@ impl VolumeCopy {
         self.state == CopyState::AwaitsRestore
     }
 
-    /// Whether the scheduler or an operator selected this as the valid copy. Otherwise its node has merely reported it.
+    /// Whether the scheduler or an operator selected this as the current copy. Otherwise its node has merely reported
+    /// it.
     pub fn was_chosen(&self) -> bool {
         self.generation > 0
     }
@@ -272,7 +273,7 @@ impl VolumeCopy {
             || (self.owner().is_some() && self.kind == other.kind && self.deployment == other.deployment)
     }
 
-    /// Creates a valid, unused copy of a volume in a spec.
+    /// Like [`Self::new`], but for a volume in a spec.
     pub fn of_spec(spec: &DeploymentSpec, key: &VolumeName, node: NodeId) -> Self {
         let copy =
             VolumeCopy::new(spec.engine_volume(key), node, spec.name.clone(), spec.volume_source(key).to_owned());

@@ -176,7 +176,7 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all_changes: &[Change<'_>]) -> 
     fixed.any(|fixed| fixed.subnet == subnet.cidr)
 }
 
-/// A node may never mark an outdated copy of a volume as valid again, or assign a named volume to a replica. It may
+/// A node may never mark an outdated copy of a volume as current again, or assign a named volume to a replica. It may
 /// assign its anonymous volumes and writable file mounts, because only the node knows which replicas they belong to.
 fn is_own_volume_copy(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);

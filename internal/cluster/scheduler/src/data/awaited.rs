@@ -81,7 +81,7 @@ pub fn replacement_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCop
     }
 }
 
-/// Whether a node has a copy that replaces this one. A copy that was never selected as valid does not count, because
+/// Whether a node has a copy that replaces this one. A copy that was never selected as current does not count, because
 /// its record is only the node's report of an unfinished restore.
 pub fn has_replacement(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
     let replacement = replacement_on(view, lost, node);

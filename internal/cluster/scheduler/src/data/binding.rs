@@ -288,7 +288,7 @@ impl Binding<'_> {
         );
         for index in 0..self.service.replicas {
             let own = Vec::from_iter(copies.iter().filter(|copy| volume.is_copy(view, spec, (name, index), copy)));
-            // If the valid copy is being abandoned, treat the copies that belong to no replica as outdated, because
+            // If the current copy is being abandoned, treat the copies that belong to no replica as outdated, because
             // this pass marks them as such.
             let is_abandoned =
                 self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());

@@ -10,7 +10,7 @@
 //! 1. the [`Ownership`]: data of the service itself, of its deployment, of a former service, and finally of another
 //!    deployment;
 //! 2. a node that the service's `hosts` allow;
-//! 3. the higher generation, which is the copy that became valid later;
+//! 3. the higher generation, which is the copy that became current later;
 //! 4. the higher node id, so that every pass makes the same choice.
 
 #[cfg(test)]

@@ -165,8 +165,8 @@ impl CopyEditor<'_> {
         }
     }
 
-    /// Whether a copy stays valid after the service leaves it. A service with `reschedule: always` may return to any
-    /// copy, and a network share is the same on all nodes.
+    /// Whether a copy stays current (not outdated) after the service leaves it. A service with `reschedule: always` may
+    /// return to any copy, and a network share is the same on all nodes.
     fn stays_valid(&self, service: &ServiceSpec) -> bool {
         service.reschedule == Reschedule::Always || !self.data.is_self_contained(self.spec)
     }

@@ -80,7 +80,7 @@ pub(crate) enum CopyError {
     NodeIsForced { host: String },
     #[error("no replica would use this copy of {name}; first apply its service with 0 replicas")]
     NotMissing { name: String },
-    #[error("the copy on {host} is already the valid copy")]
+    #[error("the copy on {host} is already the current copy")]
     AlreadyValid { host: String },
     #[error(
         "the copy on {host} still exists, and no replica is waiting for it; to empty it, stop its services and \
@@ -99,7 +99,9 @@ pub(crate) enum CopyError {
     Shared { host: String },
     #[error("the replicas have copies on {}; select the copy to abandon with {flag}", hosts.join(", "))]
     Ambiguous { hosts: Vec<String>, flag: &'static str },
-    #[error("no matching valid copy found; run `jaco volume list` to list the copies")]
+    #[error(
+        "found no current copy of the volume to abandon; run `jaco volume list` to see the node and state of each copy"
+    )]
     NotFound,
 }
 

@@ -1,8 +1,8 @@
-//! Plans an operator's choice to replace the valid copy of a volume with another copy or with an empty volume. Never
+//! Plans an operator's choice to replace the current copy of a volume with another copy or with an empty volume. Never
 //! deletes data.
 //!
 //! A *copy* is a volume on one node, and its *writers* are the replicas that write to it. Containers start only on a
-//! *valid* copy. *Abandoning* a copy makes it outdated.
+//! *current* copy (`CopyState::Valid`). *Abandoning* a copy makes it outdated.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::data::{
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
 
-/// A request to abandon a valid copy. Its replicas continue with another copy or with an empty volume.
+/// A request to abandon a current copy. Its replicas continue with another copy or with an empty volume.
 #[derive(Debug, Clone)]
 pub struct CopyChoice {
     /// The Docker volume name.
@@ -60,14 +60,14 @@ fn put_newest(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
     put(transaction, view, VolumeCopy { generation, state: CopyState::Valid, ..copy });
 }
 
-/// Makes `new` the valid copy, and marks `old` as outdated.
+/// Makes `new` the current copy, and marks `old` as outdated.
 pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &VolumeCopy, new: VolumeCopy) {
     put(transaction, view, old.superseded());
     put_newest(transaction, view, new);
 }
 
-/// Makes restored copies valid in place of those that were lost with the cluster. `restored` lists each lost copy with
-/// its new node. A single transaction ensures that one host's volumes cannot end up on two nodes.
+/// Makes restored copies current in place of those that were lost with the cluster. `restored` lists each lost copy
+/// with its new node. A single transaction ensures that one host's volumes cannot end up on two nodes.
 ///
 /// Errors: `conflict` if an operator has abandoned one of the copies in the meantime.
 pub fn adopt_restored_copies(
@@ -135,7 +135,7 @@ fn first_writers(view: &View, selected_copy: &VolumeCopy) -> Result<BTreeSet<Wri
     Ok(writers)
 }
 
-/// Whether a deleted deployment's copy has the same name as a valid copy on another node, except for the hostname.
+/// Whether a deleted deployment's copy has the same name as a current copy on another node, except for the hostname.
 /// Without a spec, there is no way to tell whether one is meant to replace the other.
 fn may_be_named_after_node(view: &View, selected_copy: &VolumeCopy) -> bool {
     if view.active_spec(&selected_copy.deployment).is_some() {

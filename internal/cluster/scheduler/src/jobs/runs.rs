@@ -226,7 +226,7 @@ impl JobPlanner<'_> {
     }
 }
 
-/// Whether the data on a node is still valid, because no operator has abandoned it.
+/// Whether the data on a node is still current, because no operator has abandoned it.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
     if mount.tracked.is_some() && service.reschedule != jaco_types::Reschedule::Always {
         !cluster.abandons_volumes(node)

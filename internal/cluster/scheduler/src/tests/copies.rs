@@ -1,4 +1,4 @@
-//! Tests that replicas are placed according to their volume records, and wait if the valid copy is unavailable.
+//! Tests that replicas are placed according to their volume records, and wait if the current copy is unavailable.
 
 use intent::{CopyChoice, VolumeMove};
 

@@ -122,7 +122,10 @@ pub(crate) enum SecondDeploymentError {
          constraints"
     )]
     NoNode { volume: String },
-    #[error("{host} has no diverged, outdated or unused copy of a volume that {name} mounts; see `jaco volume list`")]
+    #[error(
+        "none of the volumes that {name} mounts has a copy on {host} that is diverged, outdated or left over from \
+         scaling down; see `jaco volume list`"
+    )]
     NoCopy { name: DeploymentName, host: jaco_types::Hostname },
     #[error("a node runs a version that does not support `jaco volume open`; upgrade all nodes first")]
     OlderNodes,

@@ -244,8 +244,8 @@ impl<'a> PlanInputs<'a> {
         let all = self.with_data.iter().filter(is_on_node);
         let matching = if name.is_empty() {
             self.check_node_is_lost()?;
-            // Unused volumes are only reported, and only if they are named and were lost with their node. One-off
-            // containers may have left hundreds of anonymous ones.
+            // Volumes that no service uses are only reported, and only if they are named and were lost with their node.
+            // One-off containers may have left hundreds of anonymous ones.
             let is_reportable = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)

@@ -112,7 +112,7 @@ impl SecondDeployment {
             return Err(SecondDeploymentError::NoCopy { name: original.clone(), host: node.hostname.clone() }.into());
         }
         let absence_reason = source.node.map_or("is not in that backup".to_owned(), |node| {
-            format!("has no diverged, outdated or unused copy on {}", node.hostname)
+            format!("has no copy on {} that is diverged, outdated or left over from scaling down,", node.hostname)
         });
         for key in spec.volumes.keys() {
             if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {

@@ -2,6 +2,7 @@
 //! `jaco volume open`. Does no I/O.
 //!
 //! A copy is *outdated* if another copy has replaced it, and *diverged* if it also holds writes that no other copy has.
+//! It is *unused* if scaling down removed its replicas.
 
 use std::cmp::Reverse;
 

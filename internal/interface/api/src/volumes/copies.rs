@@ -1,5 +1,5 @@
-//! Compares the volumes on the nodes with the volume records, to list them and to let an operator choose the valid
-//! copy.
+//! Compares the volumes on the nodes with the volume records, to list them and to let an operator choose the copy
+//! that replicas use.
 //!
 //! A *copy* is the instance of a volume on one node. The cluster state has a `VolumeCopy` record for it.
 

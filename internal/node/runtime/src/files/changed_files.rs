@@ -1,5 +1,5 @@
-//! Finds the copies of project files that containers have modified, and moves the valid copy (the one that the cluster
-//! state selects) to where its replica mounts it.
+//! Finds the copies of project files that containers have modified, and moves the current copy (the one that the
+//! cluster state selects) to where its replica mounts it.
 //!
 //! Each copy is a directory with a single file, and its state file contains the name of its record. A copy that just
 //! arrived or was displaced by another is *parked*: it is stored under the record name instead of in the replica's
@@ -65,7 +65,7 @@ impl Files {
         Ok(Some((name, path)))
     }
 
-    /// Moves the valid copy of each file into the replica's own directory.
+    /// Moves the current copy of each file into the replica's own directory.
     pub(super) async fn place_files(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
         let mounts = Vec::from_iter(service.container.project_mounts().filter(|mount| is_copied(mount)));

@@ -115,7 +115,7 @@ impl DataMounts {
 /// mounts something else there.
 pub(super) fn is_unused_by_owner(view: &View, all_mounts: &[DataMounts], copy: &VolumeCopy) -> bool {
     let mut owned = all_mounts.iter().filter(|data_mounts| data_mounts.is_owner_of(copy));
-    // A container on an outdated copy is about to be replaced by one that mounts the valid copy.
+    // A container on an outdated copy is about to be replaced by one that mounts the current copy.
     let mut mounted = owned.clone().flat_map(|data_mounts| data_mounts.mounted.values());
     !copy.is_file()
         && owned.any(|data_mounts| data_mounts.is_up)

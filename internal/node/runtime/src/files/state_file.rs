@@ -31,7 +31,7 @@ pub(crate) enum Phase {
     /// It holds part of a volume that is being moved here, or restored to replace a missing one. No container may start
     /// on it.
     Receiving,
-    /// It is the source or destination of a move. The cluster state determines which of them is valid.
+    /// It is the source or destination of a move. The cluster state determines which of them is current.
     Moved,
 }
 

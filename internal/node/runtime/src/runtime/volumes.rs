@@ -47,7 +47,7 @@ impl Runtime {
         }
         let with_state_file: BTreeSet<String> = files.volumes_with_state_file().collect();
         // Also consider the records of other nodes. A copy that was moved here has no record of its own until it
-        // becomes valid, and a removed node's copy may be on this host.
+        // becomes current, and a removed node's copy may be on this host.
         let may_be_local = |copy: &&VolumeCopy| {
             copy.node == self.shared.node
                 || copy.is_file()
