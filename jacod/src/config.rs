@@ -97,7 +97,7 @@ pub(crate) struct Config {
     pub(crate) unix_socket: PathBuf,
     /// The UDP port of the WireGuard mesh.
     pub(crate) wg_port: u16,
-    /// Whether the userspace mesh device uses segmentation offload.
+    /// Whether the WireGuard device that `jacod` runs if the kernel lacks WireGuard uses segmentation offload.
     pub(crate) mesh_offload: bool,
     /// The log level.
     pub(crate) log_level: LogLevel,

@@ -143,9 +143,9 @@ pub enum SnapshotOpenError {
     /// The newest snapshot is unreadable, and there is no fallback.
     #[error(
         "{}. No older snapshot can be used instead, because the Raft log starts after index {purged}. Nothing was \
-         changed; make a copy of the data directory. If the cluster has other nodes, remove this node there (`jaco \
-         node remove --force`) and join it again with an empty data directory. Otherwise, restore a backup (`jaco \
-         restore`)",
+         changed; make a copy of the data directory. If the cluster has other nodes, run \
+         `jaco node remove --force` for this node on one of them, and join this node again with an empty data \
+         directory. Otherwise, restore a backup (`jaco restore`)",
         with_causes(newest)
     )]
     NoFallback {

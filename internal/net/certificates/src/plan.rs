@@ -70,7 +70,7 @@ pub(crate) enum Provisioning<'a> {
 }
 
 /// Decides how a domain obtains its certificate. A custom certificate takes precedence, but a managed one is ordered if
-/// it is about to expire and has not been replaced.
+/// the custom one is about to expire and has not been replaced.
 pub(crate) fn provisioning<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Provisioning<'a> {
     match (view.custom_certificate(domain), managed_provisioning(view, domain, tls)) {
         (Some(custom), managed @ Provisioning::Managed(_)) if is_about_to_expire(&custom.issued, now_ms) => managed,
@@ -205,8 +205,8 @@ pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
 /// Returns the backoff after this many consecutive failures. A very short-lived certificate still gets several attempts
 /// before it expires.
 ///
-/// After a day of failures, the backoff grows to a day, because Let's Encrypt pauses a name that keeps failing more
-/// often than that.
+/// From the 25th failure, about a day in, the backoff doubles again until it reaches one day, because Let's Encrypt
+/// pauses issuance for a name that keeps failing more than once a day.
 pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
     const FIRST_BACKOFF_MS: u64 = 15 * MINUTE_MS;
     let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);

@@ -40,9 +40,9 @@ pub struct Options {
     pub max_table_age: Option<Duration>,
     /// Address that published ports listen on.
     pub port_address: IpAddr,
-    /// Published port sockets inherited from the previous process. Each is used as soon as a table, including the
-    /// cached one, lists its protocol and port. The first [`Ingress::apply`](crate::Ingress::apply) permanently closes
-    /// the sockets that its table does not list.
+    /// Published port sockets inherited from the previous process. Each is used as soon as a routing table, including
+    /// the cached one, lists its protocol and port. The first [`Ingress::apply`](crate::Ingress::apply) permanently
+    /// closes the sockets that its table does not list.
     pub ports: Vec<PortSocket>,
     /// Keeps the sockets of published ports open for the next process.
     pub port_keeper: Arc<dyn PortKeeper>,
@@ -51,8 +51,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the defaults: two workers, no table, published ports on all IPv4 addresses with no inherited or kept
-    /// sockets, and default limits.
+    /// Returns the defaults: two workers, no routing table, published ports on all IPv4 addresses with no inherited or
+    /// kept sockets, and default limits.
     pub fn new(http: Vec<HttpListener>) -> Self {
         Options {
             http,

@@ -156,8 +156,8 @@ impl Ingress {
         &self.addresses
     }
 
-    /// Activates a table. In-flight requests are unaffected. Returns whether the table differs from the previous one.
-    /// The first call also closes inherited sockets whose ports the table does not list.
+    /// Activates a routing table. In-flight requests are unaffected. Returns whether the table differs from the
+    /// previous one. The first call also closes inherited sockets whose ports the table does not list.
     pub fn apply(&self, table: &Table) -> bool {
         let changed = self.shared.apply(table);
         self.shared.confirm();
@@ -199,8 +199,8 @@ impl Ingress {
         self.shared.state().registry.restore_all();
     }
 
-    /// Retries failed connections to remote replicas for the next few seconds. The userspace WireGuard mesh runs in the
-    /// daemon, and drops all packets until the next daemon has started.
+    /// Retries failed connections to remote replicas for the next few seconds. If the kernel lacks WireGuard, the mesh
+    /// runs in the daemon, and drops all packets until the next daemon has started.
     pub fn expect_mesh_outage(&self) {
         let until_ms = self.shared.clock.now_ms() + self.shared.limits.replica_wait_timeout.as_millis() as u64;
         self.shared.mesh_outage_until_ms.store(until_ms, Relaxed);

@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) workers: usize,
     pub(crate) table: ArcSwap<LiveTable>,
-    /// Incremented for every new table, and when the first table from the cluster state becomes active.
+    /// Incremented for every new routing table, and when the first table from the cluster state becomes active.
     pub(crate) changed: watch::Sender<u64>,
     pub(crate) state: Mutex<State>,
     /// HTTP client connections.
@@ -178,7 +178,7 @@ impl Shared {
         self.container_tls.get_or_init(WebConnector::unverified).clone().map_err(io::Error::other)
     }
 
-    /// Activates a table. Returns false if it is already active.
+    /// Activates a routing table. Returns false if it is already active.
     pub(crate) fn apply(&self, table: &Table) -> bool {
         let mut state = self.state();
         if state.current.as_ref() == Some(table) {

@@ -82,7 +82,7 @@ impl Rollout {
     /// Returns the reason as it is shown to users.
     pub fn display_reason(&self) -> &str {
         if self.reason == Rollout::ERROR_RATE_REASON {
-            "it is monitoring the error rates of the routes"
+            "monitoring the error rates of the routes"
         } else {
             &self.reason
         }

@@ -67,7 +67,7 @@ pub(crate) fn append_result_to_raft<R: Runtime>(reply: AppendReply) -> io::Resul
     }
 }
 
-/// Converts the response to a request that was not part of a stream. openraft's response lacks the positions, so they
+/// Converts the response to a request that was not part of a stream. openraft's response lacks the log IDs, so they
 /// are taken from the request.
 pub(crate) fn append_response_from_raft<R: Runtime>(
     response: &AppendEntriesResponse<Types<R>>,
@@ -84,7 +84,7 @@ pub(crate) fn append_response_from_raft<R: Runtime>(
     AppendReply { outcome: Some(outcome) }
 }
 
-/// The positions of an append request: the entry before the first one, and the last one.
+/// The log IDs of an append request: that of the entry before its first one, and that of its last entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AppendRange {
     previous: Option<crate::log::LogId>,

@@ -59,7 +59,7 @@ fn with_max_5xx_the_rollout_stays_open_and_an_increase_above_it_aborts() {
     world.wait(9);
     assert_eq!(rollout(&world).state, RolloutState::InProgress);
     assert_eq!(rollout(&world).reason, "it watches the answers of the routes", "the next leader reads this text");
-    assert_eq!(rollout(&world).display_reason(), "it is monitoring the error rates of the routes");
+    assert_eq!(rollout(&world).display_reason(), "monitoring the error rates of the routes");
     world.wait(1);
     assert_eq!(rollout(&world).state, RolloutState::Completed);
 

@@ -6,7 +6,8 @@ use crate::interpolate::Variables;
 /// The variable that sets the project name.
 pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
-/// The suffix of the file that a preview reads instead of an env file or a secret file.
+/// The suffix of the file that a preview (a short-lived copy of a deployment) reads instead of an env file or a secret
+/// file.
 pub const PREVIEW_SUFFIX: &str = ".preview";
 
 /// The files of a project and the options for reading them.
@@ -25,12 +26,12 @@ pub struct ProjectRequest {
     pub variables: Variables,
     /// The [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that are set in the shell.
     pub compose_variables: Variables,
-    /// The parsing mode.
+    /// Whether to parse as Docker Compose does, or as earlier JACO versions did.
     pub parsing_mode: ParsingMode,
-    /// The value of `COMPOSE_PROJECT_NAME`, unless the project defines that variable.
+    /// The fallback for `${COMPOSE_PROJECT_NAME}` if the project does not define that variable.
     pub project_name: Option<String>,
     /// The absolute path of the working directory, for `${PWD}`.
     pub current_dir: Option<String>,
-    /// Whether the files are read for a preview, which uses none of the original deployment's env files.
+    /// Whether the files are read for a preview, which uses none of the env files of the deployment that it copies.
     pub is_preview: bool,
 }

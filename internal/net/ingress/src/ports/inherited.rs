@@ -105,7 +105,7 @@ pub(super) fn stop_listening(listener: &impl AsFd) {
     }
 }
 
-/// Inherited sockets that no table has listed yet.
+/// Inherited sockets whose ports have not appeared in the routing table yet.
 #[derive(Debug, Default)]
 pub(super) struct Unclaimed(BTreeMap<PortKey, PortSocket>);
 
@@ -134,7 +134,7 @@ impl Unclaimed {
         unclaimed
     }
 
-    /// Removes and returns the socket for a port that a table lists.
+    /// Removes and returns the inherited socket for a port that is to be published.
     pub(super) fn take(&mut self, key: PortKey) -> Option<PortSocket> {
         self.0.remove(&key)
     }

@@ -108,12 +108,15 @@ impl From<FreezeError> for UserError {
 pub(crate) enum UnusableVolume {
     #[error(
         "volume {name:?} already exists and is not managed by this cluster; declare it as external to use its data, \
-         or rename your volume"
+         or use another volume name in the compose file"
     )]
     Unmanaged { name: String },
     #[error("volume {name:?} belongs to deployment {owner:?}; declare it as external to use it here")]
     OwnedByOtherDeployment { name: String, owner: String },
-    #[error("volume {name:?} was created with different driver_opts; rename it, or run `jaco volume remove`")]
+    #[error(
+        "volume {name:?} was created with different driver_opts; use another volume name in the compose file, or \
+         delete the volume with `jaco volume remove`"
+    )]
     OptionsMismatch { name: String },
     #[error("external volume {name:?} does not exist on this node")]
     ExternalMissing { name: String },

@@ -34,7 +34,8 @@ struct Follower {
     context: SearchContext,
     streams: SelectAll<BoxStream<'static, StreamEvent>>,
     open_origins: BTreeSet<Origin>,
-    /// The nodes without stored logs.
+    /// The nodes whose log store is unavailable (old version, full disk or internal error). Their logs are read from
+    /// the Docker engine.
     engine_nodes: BTreeSet<NodeId>,
     /// The time just after each node's latest line. Reading from that node's Docker daemon resumes there.
     received_until_ms: BTreeMap<NodeId, u64>,
@@ -44,7 +45,7 @@ struct Follower {
     warned_nodes: BTreeSet<NodeId>,
 }
 
-/// Returns when the deployment is deleted and its containers are gone.
+/// Sends new log lines to the client until the deployment is deleted and its containers are gone.
 pub(super) async fn send_new(context: SearchContext, warned_nodes: BTreeSet<NodeId>, client: &Client) {
     let (streams, open_origins, engine_nodes, received_until_ms, containers) = Default::default();
     let mut follower =
