@@ -144,6 +144,9 @@ pub enum Command {
     /// Restart jacod, one node at a time (for package scripts).
     #[command(hide = true)]
     UpgradeRestart,
+    /// Roll back an interrupted upgrade (for jaco.service).
+    #[command(hide = true)]
+    UpgradeRecover,
     /// Write the man pages to a directory (for packaging).
     #[command(hide = true)]
     Manual { directory: std::path::PathBuf },

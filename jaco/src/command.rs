@@ -121,6 +121,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::SelfUpgrade(arguments) => self_upgrade::run(arguments, invocation).await,
         Command::UpgradeHelper => self_upgrade::run_helper(invocation).await,
         Command::UpgradeRestart => self_upgrade::restart_after_package(invocation).await,
+        Command::UpgradeRecover => self_upgrade::recover(invocation).await,
         Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local_error)?),
         Command::Validate(arguments) => validate::run(arguments, invocation),
         Command::Debug(arguments) => debug::run(arguments, invocation).await,

@@ -42,6 +42,7 @@ mod parts;
 mod process;
 mod tasks;
 
+use std::path::Path;
 use std::time::Duration;
 
 use jaco_state::{Clock, SystemClock};
@@ -51,7 +52,7 @@ use self::process::Process;
 use crate::config::Config;
 use crate::logging::Logging;
 use crate::sockets::Inherited;
-use crate::{node_address, startup_check, wipe};
+use crate::{node_address, startup_check, unverified_upgrade, wipe};
 
 /// How long to wait for containers to stop between cycles if Docker is failing.
 const CONTAINERS_STOP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -59,12 +60,19 @@ const CONTAINERS_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Runs the daemon until it receives a signal or a fatal error occurs.
 pub(crate) async fn run(config: Config, logging: Logging, inherited: Inherited) -> anyhow::Result<()> {
     let mut process = Process::start(config, logging, inherited)?;
+    tokio::select! {
+        result = run_cycles(&mut process) => result,
+        never = unverified_upgrade::expire(Path::new(jaco_defaults::UNVERIFIED_UPGRADE_MARKER)) => match never {},
+    }
+}
+
+async fn run_cycles(process: &mut Process) -> anyhow::Result<()> {
     loop {
-        match run_cycle(&mut process).await? {
+        match run_cycle(process).await? {
             CycleEnd::Stop => return Ok(()),
             CycleEnd::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
             CycleEnd::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
-            CycleEnd::Removed { cluster_id } => leave_cluster(&process, &cluster_id).await?,
+            CycleEnd::Removed { cluster_id } => leave_cluster(process, &cluster_id).await?,
         }
     }
 }

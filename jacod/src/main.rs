@@ -47,6 +47,7 @@ mod stop_order;
 mod stored_logs;
 mod traffic;
 mod trust;
+mod unverified_upgrade;
 mod usage_history;
 mod verify_backup;
 mod volumes;

@@ -1,5 +1,5 @@
-//! Implements `self-upgrade`, which installs a release on this node, and the two hidden upgrade commands that systemd
-//! and package scripts run.
+//! Implements `self-upgrade`, which installs a release on this node, and the hidden upgrade commands that systemd and
+//! package scripts run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -86,6 +86,11 @@ pub async fn restart_after_package(invocation: &Invocation<'_>) -> Result<(), Fa
     let lock_timeout = invocation.deadline(LOCK_TIMEOUT).timeout();
     let outcome = jaco_upgrade::restart_after_package(lock_timeout, &layout(None)?, &LocalHost(invocation)).await?;
     invocation.printer().show(&Upgraded::from(outcome))
+}
+
+/// Rolls back an upgrade that was interrupted during its health check.
+pub async fn recover(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    Ok(jaco_upgrade::roll_back_interrupted(&layout(None)?, &LocalHost(invocation)).await?)
 }
 
 async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation<'_>) -> Result<(), Failure> {

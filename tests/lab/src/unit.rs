@@ -35,6 +35,7 @@ const IGNORED_KEYS: &[&str] = &[
     "LogsDirectoryMode",
     "CPUWeight",
     "DeviceAllow",
+    "ExecStartPre",
     "ExecStop",
     "FileDescriptorStoreMax",
     "IOWeight",

@@ -60,6 +60,23 @@ a_retry_keeps_the_way_back() {
     prints "$before" starts
 }
 
+a_power_cut_during_the_health_check_rolls_back() {
+    local upgrade
+    release stuck "$next" "$FEATURE_LEVEL" tar 'touch /run/jaco/stuck; exec sleep 600'
+    on 3 jaco self-upgrade --url $releases/stuck >/dev/null 2>&1 &
+    upgrade=$!
+    soon on 3 test -e /run/jaco/stuck
+    power_cut 3
+    wait $upgrade || true
+    boot 3
+    prints "$VERSION" on 3 jacod --version
+    says 'interrupted before it passed its health check' on 3 journalctl -b -u jaco
+    soon serves_again 3
+    # A new attempt on the same node takes over its abandoned upgrade lock, and releases it.
+    exits 9 "Rolled back to $VERSION" on 3 jaco self-upgrade --url $releases/broken
+    soon serves_again 3
+}
+
 a_release_that_hangs_goes_back() {
     release hanging "$next" "$FEATURE_LEVEL" tar 'exec sleep 600'
     exits 9 "after 60 s*Rolled back to $VERSION" on 3 jaco self-upgrade --url $releases/hanging

@@ -23,6 +23,10 @@ pub const HTTPS_ADDR: &str = "0.0.0.0:443";
 /// `ipam_pool`: the address pool from which container subnets are allocated.
 pub const IPAM_POOL: &str = "10.244.0.0/16";
 
+/// A directory that exists while an upgrade waits for its health check. If it exists when `jaco.service` starts and no
+/// upgrade is running, the unit rolls the upgrade back. The path is also in the unit, so it does not follow `data_dir`.
+pub const UNVERIFIED_UPGRADE_MARKER: &str = "/var/lib/jaco/unverified-upgrade";
+
 /// Returns whether a file contains only comments and blank lines, so that every key has its default value.
 pub fn sets_no_key(text: &str) -> bool {
     text.lines().map(str::trim_start).all(|line| line.is_empty() || line.starts_with('#'))

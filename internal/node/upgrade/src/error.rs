@@ -58,6 +58,8 @@ pub(crate) enum InstallationError {
     /// A file could not be read or written before any file was replaced.
     #[error("{0}; nothing was changed")]
     Preparation(io::Error),
+    #[error("cannot roll back the interrupted upgrade: {0}; install a release with `jaco self-upgrade`")]
+    Recovery(io::Error),
     #[error("version {version} cannot run on this node or rejects its configuration: {cause}; nothing was changed")]
     Incompatible { version: String, cause: io::Error },
     /// A rename failed, possibly after others succeeded.
@@ -245,6 +247,7 @@ impl From<InstallationError> for UserError {
             }
             InstallationError::CannotRun { .. }
             | InstallationError::Preparation(_)
+            | InstallationError::Recovery(_)
             | InstallationError::Incompatible { .. }
             | InstallationError::Replacement { .. }
             | InstallationError::PackageManager { .. } => UserError::new(ErrorCode::UpgradeFailed, text),

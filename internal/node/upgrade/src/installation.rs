@@ -127,12 +127,24 @@ impl<'a> Installation<'a> {
         staged.commit()
     }
 
+    /// Durably records whether the installed binaries still have to pass the health check.
+    pub(crate) fn set_unverified(&self, is_unverified: bool) -> io::Result<()> {
+        let marker = &self.layout.unverified_marker;
+        if marker.is_dir() == is_unverified {
+            return Ok(());
+        }
+        // The daemon's user owns the parent directory. Unlike a file, a directory is never created through a symlink.
+        let changed = if is_unverified { fs::create_dir(marker) } else { fs::remove_dir(marker) };
+        changed.and_then(|()| File::open(marker.with_file_name(""))?.sync_all()).map_err(at_path(marker))
+    }
+
     /// Restores the `.prev` files of the binaries and of JACO's units.
     pub(crate) fn roll_back(&self) -> io::Result<()> {
         let programs = ["jacod.prev", "jaco.prev"].map(|name| self.layout.bin_dir.join(name));
         let all_units = fs::read_dir(&self.layout.unit_dir)?.flatten().map(|entry| entry.path());
         let our_units = all_units.filter(|path| is_our_previous_unit(path));
-        programs.into_iter().chain(our_units).try_for_each(|previous| restore_previous(&previous))
+        programs.into_iter().chain(our_units).try_for_each(|previous| restore_previous(&previous))?;
+        self.set_unverified(false)
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Layout {
     pub(crate) key_file: PathBuf,
     /// The directory in which a downloaded package is saved for the package manager.
     pub(crate) temp_dir: PathBuf,
+    /// The directory that exists until the new daemon has passed its health check or was rolled back.
+    pub(crate) unverified_marker: PathBuf,
 }
 
 impl Layout {
@@ -42,6 +44,7 @@ impl Layout {
             lock: "/run/jaco-upgrade.lock".into(),
             key_file: "/etc/jaco/release.pub".into(),
             temp_dir: "/var/tmp".into(),
+            unverified_marker: jaco_defaults::UNVERIFIED_UPGRADE_MARKER.into(),
         })
     }
 

@@ -8,6 +8,7 @@
 //! | `self-upgrade` | An operator on the node | [`install`] |
 //! | `upgrade-helper` | systemd, when the cluster requests an upgrade of this node | [`install`] |
 //! | `upgrade-restart` | A package script, after the package has replaced the binaries | [`restart_after_package`] |
+//! | `upgrade-recover` | systemd, before it starts a daemon that has not passed its health check | [`roll_back_interrupted`] |
 //! | `cluster upgrade` | An operator anywhere | [`ClusterUpgrade`], which requests the upgrade of one node at a time |
 //!
 //! # Steps
@@ -53,9 +54,11 @@
 //! | Before the first rename | The old binaries, and possibly `.new` files | Overwrites the `.new` files |
 //! | Between two renames | Some new files, and the old `jacod`, which is renamed last | Restores the `.prev` files and reinstalls |
 //! | Before the restart | The new binaries; the old daemon keeps running until a reboot | Keeps the `.prev` files, reinstalls and restarts |
-//! | During the health check | The new binaries; there is no automatic rollback | Nothing if the new daemon responds; otherwise as in the row above |
+//! | During the health check | The new binaries and a marker, so that the next start of the unit restores the `.prev` files | After that rollback, installs the release again |
 //!
 //! The file lock is released when the process exits. The leader releases an abandoned upgrade lock after 10 minutes.
+//! That may raise the feature level, after which the previous release could not read the state. A new daemon that keeps
+//! running therefore removes the marker itself, well before that time.
 //!
 //! # Modules
 //!
@@ -92,4 +95,4 @@ pub use curl::Curl;
 pub use error::{ClusterError, DownloadError};
 pub use layout::Layout;
 pub use machine::{CommandRunner, Console, Daemon, Download, Machine, Systemd, UNIT};
-pub use upgrader::{OnPackage, Outcome, Request, install, restart_after_package};
+pub use upgrader::{OnPackage, Outcome, Request, install, restart_after_package, roll_back_interrupted};

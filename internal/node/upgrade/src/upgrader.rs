@@ -105,6 +105,26 @@ pub async fn restart_after_package(
     upgrader.finish(result).await
 }
 
+/// Restores the previous files if an upgrade was interrupted during its health check, as by a power failure. The unit
+/// calls this before it starts the daemon.
+///
+/// # Errors
+/// `upgrade_failed` if the files cannot be restored.
+pub async fn roll_back_interrupted(layout: &Layout, machine: &impl Machine) -> Result<(), UserError> {
+    let installation = match Installation::lock(layout) {
+        // The upgrade is still running, and has restarted the daemon itself.
+        Err(InstallationError::Locked) => return Ok(()),
+        locked => locked?,
+    };
+    if !layout.unverified_marker.is_dir() {
+        return Ok(());
+    }
+    machine.warn("the last upgrade was interrupted before it passed its health check; rolling back");
+    installation.roll_back().map_err(InstallationError::Recovery)?;
+    machine.reload_units().await.ok();
+    Ok(())
+}
+
 /// One upgrade of this node. Holds the installation's file lock.
 struct Upgrader<'a, M> {
     machine: &'a M,
@@ -280,7 +300,15 @@ impl<'a, M: Machine> Upgrader<'a, M> {
             self.machine.reload_units().await.ok();
             return Ok(());
         }
-        let Err(reason) = self.check_health().await else { return Ok(()) };
+        if let Err(error) = self.installation.set_unverified(true) {
+            self.machine.warn(&format!("a power failure during the health check would not be rolled back: {error}"));
+        }
+        let Err(reason) = self.check_health().await else {
+            if let Err(error) = self.installation.set_unverified(false) {
+                self.machine.warn(&format!("remove this directory, or the next start rolls the upgrade back: {error}"));
+            }
+            return Ok(());
+        };
         self.machine.note("The new daemon failed the post-upgrade health check; rolling back");
         let rollback = self.roll_back().await;
         self.outcome.rolled_back = rollback.is_ok();

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, CLUSTER_KEY, ClusterMeta, DataKey, Node, NodeId, Stored, Upgrade};
+use jaco_types::{Actor, CLUSTER_KEY, ClusterMeta, DataKey, Node, NodeId, NodeStatus, Stored, Upgrade};
 
 use crate::sessions::NodeReport;
 
 /// Returns the transaction that raises the level, once every node has reported in this term that it supports a higher
-/// one. Returns `None` until then, and while an upgrade is in progress.
+/// one. Returns `None` until then, while an upgrade is in progress, and while a node is unresponsive.
 ///
 /// The transaction conflicts with a concurrent join: every join writes the data keys and checks the cluster record,
 /// while this transaction checks the data keys and writes the cluster record.
@@ -22,6 +22,10 @@ pub(super) fn raise(view: &View, term: u64, reports: &BTreeMap<NodeId, NodeRepor
     let level = levels.collect::<Option<Vec<u32>>>()?.into_iter().min()?;
     // The last node of an upgrade must be able to roll back to its old version.
     if level <= cluster.feature_level || view.get::<Upgrade>(CLUSTER_KEY).is_some_and(Upgrade::is_open) {
+        return None;
+    }
+    // A node that lost power during its upgrade rolls back when it boots, even after its upgrade lock has expired.
+    if view.list::<NodeStatus>().any(NodeStatus::is_unresponsive) {
         return None;
     }
     let key = cluster.key();

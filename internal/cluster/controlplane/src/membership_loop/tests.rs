@@ -280,6 +280,17 @@ fn a_concurrent_join_prevents_raising_the_level() {
 }
 
 #[test]
+fn the_level_stays_while_a_node_that_reported_a_higher_one_is_down() {
+    let store = cluster_of(1, 6);
+    let hello = v1::SessionHello { feature_level: 7, ..Default::default() };
+    let reports = [(OWN, NodeReport { hello, ..report(&[]) })].into();
+    let status = jaco_testkit::ready_node(OWN.0, "n1").status;
+    let down = jaco_types::NodeStatus { state: jaco_types::NodeState::Down, ..status };
+    store.commit(Transaction::new("test").put(down).clone()).unwrap();
+    assert!(level::raise(&store.view(), 1, &reports).is_none());
+}
+
+#[test]
 fn the_level_stays_while_the_last_node_can_still_roll_back() {
     use jaco_types::{Upgrade, UpgradeState};
     let store = cluster_of(1, 6);

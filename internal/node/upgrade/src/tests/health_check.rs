@@ -136,3 +136,31 @@ async fn a_rollback_fails_without_previous_files() {
     assert_eq!(error.details["rolled_back"], "false");
     assert_eq!(*node.calls.borrow(), ["take turn", "reload", "restart", "end turn"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_that_is_interrupted_during_its_health_check_is_rolled_back_at_the_next_start() {
+    let node = Node::new();
+    let before = node.files();
+    let server = Server::with_daemon("slow");
+    let mut upgrade = Box::pin(node.install(&PLAIN, &server));
+    tokio::time::timeout(Duration::from_secs(10), &mut upgrade).await.unwrap_err();
+    crate::roll_back_interrupted(&node.layout, &node).await.unwrap();
+    assert_eq!(node.read("bin/jacod"), "0.2.1 slow", "a running upgrade must be left alone");
+
+    drop(upgrade);
+    crate::roll_back_interrupted(&node.layout, &node).await.unwrap();
+    assert_eq!(node.files_in_use(), before);
+    assert_eq!(node.calls.borrow().last(), Some(&"reload"));
+    assert!(!node.layout.unverified_marker.exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finished_upgrade_is_not_rolled_back_at_the_next_start() {
+    for (behavior, installed) in [("works", "0.2.1 works"), ("fails", "0.2.0 works")] {
+        let node = Node::new();
+        drop(node.install(&PLAIN, &Server::with_daemon(behavior)).await);
+        assert!(!node.layout.unverified_marker.exists());
+        crate::roll_back_interrupted(&node.layout, &node).await.unwrap();
+        assert_eq!(node.read("bin/jacod"), installed);
+    }
+}

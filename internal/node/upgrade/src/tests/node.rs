@@ -96,6 +96,7 @@ impl Node {
             lock: root.path().join("lock"),
             key_file: root.path().join("release.pub"),
             temp_dir: root.path().join("usr"),
+            unverified_marker: root.path().join("unverified-upgrade"),
         };
         fs::write(&layout.key_file, Key::RELEASE.file()).unwrap();
         let daemon = format!("{OLD} {behavior}");
