@@ -186,8 +186,10 @@ fn is_cgnat(address: Ipv4Addr) -> bool {
 }
 
 /// Decides by name and not by link type, because in a lab a server's real uplink may be a bridge or a veth.
+/// The label of a floating IP counts too, because that address is not the node's own.
 fn is_virtual(name: &str) -> bool {
     ["veth", "br-", "docker", "virbr", "cni", "jaco"].iter().any(|prefix| name.starts_with(prefix))
+        || name.ends_with(jaco_network::FLOATING_IP_LABEL)
 }
 
 fn rank(interface: &Interface) -> Option<Rank> {

@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 85] = [
+pub const AUDIT_TYPES: [&str; 92] = [
     "apply",
     "delete",
     "rollback",
@@ -87,6 +87,13 @@ pub const AUDIT_TYPES: [&str; 85] = [
     "preview_expired",
     "dashboard_logout",
     "node_evicted",
+    "floating_ip_add",
+    "floating_ip_move",
+    "floating_ip_remove",
+    "dns_login",
+    "dns_logout",
+    "dns_add",
+    "dns_remove",
 ];
 
 /// Looks up an audit event type by name, ignoring case.

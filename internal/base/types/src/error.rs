@@ -232,6 +232,12 @@ codes! {
     SandboxNotFound = "sandbox_not_found", 4, false;
     /// The sandbox has stopped or is unresponsive, or no node can start one.
     SandboxUnavailable = "sandbox_unavailable", 1, true;
+    /// The cluster has no such floating IP.
+    FloatingIpNotFound = "floating_ip_not_found", 4, false;
+    /// The cluster has no credentials for such a DNS zone, or does not manage such a name.
+    DnsNameNotFound = "dns_name_not_found", 4, false;
+    /// A DNS server, a provider's API or a hook rejected a request or did not respond.
+    ProviderFailed = "provider_failed", 9, false;
 }
 
 impl fmt::Display for ErrorCode {

@@ -86,6 +86,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tombstone;
+mod traffic;
 mod unused_slots;
 mod usage;
 mod voters;
@@ -106,5 +107,6 @@ pub use rejection::NodeRejection;
 pub use shared_data::shared_data_warnings;
 pub use split_data::{can_open_unused_copy, check_split_database, is_scaled_down, scaling_warnings};
 pub use tombstone::replace_with_tombstone;
+pub use traffic::{accepts_traffic, assign_floating_ips, dns_addresses, move_floating_ip, next_holder};
 pub use usage::{ReplicaUsage, Requests, ResponseStats, RouteResponseStats, Usage, Utilization};
 pub use voters::{MembershipStep, NodeRaftState, Suffrage, membership_step, voters_for};

@@ -5,6 +5,7 @@ mod process;
 mod startup;
 mod totals;
 
+use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -117,6 +118,15 @@ impl DataPlane {
 
     async fn until_unlisted(&self, container: &str) {
         drop(self.applied.subscribe().wait_for(|applied| !applied.table.lists(container)).await);
+    }
+
+    /// Makes the ingress close each HTTP connection after its current request, until the future is dropped.
+    pub async fn suspend_keep_alive(&self) -> Infallible {
+        // A replaced process is closing its connections anyway.
+        if let Some(current) = self.processes().first() {
+            let _exited = current.call::<()>(Request::SuspendKeepAlive, NO_DESCRIPTORS).await;
+        }
+        std::future::pending().await
     }
 
     /// Waits until the routing change with this log index is active. The caller sets the timeout.

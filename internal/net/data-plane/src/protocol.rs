@@ -66,6 +66,8 @@ pub(crate) enum Request {
     AccessLog,
     /// Withdraws a container from routing. The response is the number of requests that are still in flight to it.
     Withdraw { container: String, timeout: Duration },
+    /// Closes HTTP connections after their current request, until this request is canceled. There is no response.
+    SuspendKeepAlive,
     /// Stops accepting, because a successor is serving. The process exits when its connections have closed.
     Drain,
     /// Exits within a few seconds. There is no response: the connection closes at the exit.

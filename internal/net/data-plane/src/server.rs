@@ -272,6 +272,10 @@ impl Server {
                     WithdrawalResult::InFlight(requests) => json!(requests),
                 });
             }
+            Request::SuspendKeepAlive => {
+                let _suspended = self.ingress.suspend_keep_alive();
+                std::future::pending::<()>().await;
+            }
             Request::Drain => self.drain.cancel(),
             Request::Stop => {
                 self.stop.cancel();

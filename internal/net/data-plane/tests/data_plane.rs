@@ -368,3 +368,27 @@ async fn the_access_log_is_written_and_reopened_after_a_rotation() {
         std::fs::rename(&path, path.with_extension("old")).unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_close_while_keep_alive_is_suspended() {
+    const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n";
+    let host = Host::new().await;
+    let daemon = host.start_daemon("1").await;
+    let request = async || {
+        let (mut stream, mut response) = (TcpStream::connect(daemon.http).await.unwrap(), [0; 4096]);
+        stream.write_all(REQUEST).await.unwrap();
+        let length = stream.read(&mut response).await.unwrap();
+        (stream, String::from_utf8_lossy(&response[..length]).to_lowercase().contains("connection: close"))
+    };
+    let (mut idle, is_closed) = request().await;
+    assert!(!is_closed);
+    let while_suspended = async {
+        assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+        assert!(request().await.1);
+    };
+    tokio::select! {
+        never = daemon.data_plane.suspend_keep_alive() => match never {},
+        closed = tokio::time::timeout(LONG, while_suspended) => closed.unwrap(),
+    }
+    eventually("keep-alive resumes", async || !request().await.1).await;
+}

@@ -211,6 +211,14 @@ impl Ingress {
         }
     }
 
+    /// Closes each HTTP connection after its current request, and idle ones after half a second, until the result is
+    /// dropped. A client's next request then opens a new connection, which may reach another node.
+    pub fn suspend_keep_alive(&self) -> impl Send + use<> {
+        self.shared.keep_alive_suspensions.fetch_add(1, SeqCst);
+        self.shared.keep_alive_suspended.iter().for_each(tokio::sync::Notify::notify_waiters);
+        KeepAliveSuspension(Arc::clone(&self.shared))
+    }
+
     /// Records that the active table is still current.
     pub fn reset_table_age(&self) {
         self.shared.table_confirmed_ms.store(self.shared.clock.now_ms(), Relaxed);
@@ -285,6 +293,14 @@ impl Drop for Ingress {
     fn drop(&mut self) {
         self.shared.stop.drain();
         self.shared.stop.killed.cancel();
+    }
+}
+
+struct KeepAliveSuspension(Arc<Shared>);
+
+impl Drop for KeepAliveSuspension {
+    fn drop(&mut self) {
+        self.0.keep_alive_suspensions.fetch_sub(1, SeqCst);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -67,6 +67,10 @@ pub(crate) struct Shared {
     pub(crate) max_table_age: Option<Duration>,
     /// Until this time, a failed connection to a replica is retried, because the WireGuard mesh may be down.
     pub(crate) mesh_outage_until_ms: AtomicU64,
+    /// The number of callers that have suspended keep-alive; see `Ingress::suspend_keep_alive`.
+    pub(crate) keep_alive_suspensions: AtomicUsize,
+    /// Notified when keep-alive is suspended. There is one for each worker, so that their connections do not contend.
+    pub(crate) keep_alive_suspended: Box<[Notify]>,
     pub(crate) stop: ShutdownSignals,
     /// Set once a table from the cluster state is active. Until then, only the cached table can be active.
     confirmed: AtomicBool,
@@ -104,6 +108,8 @@ impl Shared {
     pub(crate) fn new(limits: Limits, workers: usize) -> Self {
         Shared {
             clock: Clock::start(),
+            keep_alive_suspensions: AtomicUsize::new(0),
+            keep_alive_suspended: (0..workers).map(|_| Notify::new()).collect(),
             workers,
             table: ArcSwap::default(),
             changed: watch::Sender::new(0),

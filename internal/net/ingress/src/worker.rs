@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -39,8 +40,17 @@ impl Worker {
         self.shared.stats.get(self.index)
     }
 
-    pub(crate) fn is_draining(&self) -> bool {
-        self.shared.stop.is_draining.load(Relaxed)
+    /// Returns whether connections are closed after their current request. It is cheap to call for every request.
+    pub(crate) fn ends_keep_alive(&self) -> bool {
+        self.shared.stop.is_draining.load(Relaxed) || self.shared.keep_alive_suspensions.load(Relaxed) > 0
+    }
+
+    /// Resolves when [`Worker::ends_keep_alive`] becomes true.
+    pub(crate) async fn until_keep_alive_ends(&self) {
+        let Some(suspended) = self.shared.keep_alive_suspended.get(self.index).map(Notify::notified) else { return };
+        if !self.ends_keep_alive() {
+            self.draining.run_until_cancelled(suspended).await;
+        }
     }
 
     /// Returns a random number. xorshift64* is good enough for load balancing, and only this worker uses the state.

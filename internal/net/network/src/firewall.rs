@@ -7,6 +7,7 @@ mod encode;
 mod expressions;
 mod reset;
 mod sandboxes;
+mod syn_filter;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use std::io;
 use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket, if_present, text};
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
+pub(crate) use syn_filter::SynFilter;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::netlink::events::Events;
+use crate::netlink::links::is_floating_ip_event;
 
 /// Detects the first change after [`InterfaceWatch::begin`].
 pub struct InterfaceWatch(Events);
@@ -18,7 +19,8 @@ impl InterfaceWatch {
 
     /// Completes when a change occurs or may have been missed.
     pub async fn changed(mut self) {
-        let _missed = self.0.next(|kind, _| !matches!(kind, libc::RTM_NEWROUTE | libc::RTM_DELROUTE)).await;
+        let is_route = |kind| matches!(kind, libc::RTM_NEWROUTE | libc::RTM_DELROUTE);
+        let _missed = self.0.next(|kind, body| !is_route(kind) && !is_floating_ip_event(kind, body)).await;
     }
 }
 

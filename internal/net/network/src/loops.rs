@@ -33,7 +33,7 @@ use crate::host::Host;
 use crate::interfaces::{BRIDGE_PREFIX, MESH};
 use crate::netlink::Received;
 use crate::netlink::events::Events;
-use crate::netlink::links::{changed_link_name, down_link_name};
+use crate::netlink::links::{changed_link_name, down_link_name, is_floating_ip_event};
 use crate::redirector::Redirector;
 use crate::shared::Shared;
 
@@ -189,7 +189,7 @@ impl Components {
             on_events(
                 Events::routing,
                 |kind, body| {
-                    changed_link_name(kind, body).is_none_or(|name| name == MESH)
+                    (changed_link_name(kind, body).is_none_or(|name| name == MESH) && !is_floating_ip_event(kind, body))
                         || down_link_name(kind, body).is_some_and(|name| name.starts_with(BRIDGE_PREFIX))
                 },
                 check_routes

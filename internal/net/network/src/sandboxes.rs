@@ -66,6 +66,7 @@ fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
         );
         addresses.extend(&node.public_addresses);
     }
+    addresses.extend(view.list::<jaco_types::FloatingIp>().filter_map(|ip| crate::tcp_sockets::as_ipv4(ip.address)));
     addresses
 }
 

@@ -1,7 +1,7 @@
 //! Lists the TCP sockets in the calling thread's network namespace.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
@@ -10,13 +10,16 @@ pub(crate) enum State {
     Listening,
     /// The socket has sent its FIN, and may be waiting for a response.
     HalfClosed,
+    /// One side has sent its FIN, but this socket may still have data to send.
+    Closing,
     Other,
 }
 
-/// A line of `/proc/net/tcp` or `tcp6`. An IPv6 address is `None`, unless it is IPv4-mapped.
+/// A line of `/proc/net/tcp` or `tcp6`. IPv4-mapped addresses are converted to IPv4.
 pub(crate) struct TcpSocket {
-    pub(crate) address: Option<Ipv4Addr>,
+    pub(crate) local_ip: IpAddr,
     pub(crate) port: u16,
+    /// `None` for an IPv6 address.
     pub(crate) remote: Option<SocketAddrV4>,
     pub(crate) state: State,
 }
@@ -45,21 +48,30 @@ fn read_socket(line: &str) -> Option<TcpSocket> {
     let state = match columns.next()? {
         "01" => State::Established,
         "03" => State::SynReceived,
+        "04" | "08" | "09" => State::Closing,
         "05" => State::HalfClosed,
         "0A" => State::Listening,
         _ => State::Other,
     };
-    Some(TcpSocket { address, port, remote: remote.map(|remote| SocketAddrV4::new(remote, remote_port)), state })
+    let remote = as_ipv4(remote).map(|remote| SocketAddrV4::new(remote, remote_port));
+    Some(TcpSocket { local_ip: address, port, remote, state })
 }
 
-fn read_endpoint(text: &str) -> Option<(Option<Ipv4Addr>, u16)> {
+pub(crate) fn as_ipv4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+fn read_endpoint(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;
     // The kernel prints each four bytes of an address as a number in native byte order.
     let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     let bytes: Vec<u8> = (0..address.len()).step_by(8).filter_map(word).flatten().collect();
     let address = match <[u8; 16]>::try_from(bytes.as_slice()) {
-        Ok(bytes) => Ipv6Addr::from(bytes).to_ipv4_mapped(),
-        Err(_) => <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from),
+        Ok(bytes) => IpAddr::from(bytes).to_canonical(),
+        Err(_) => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
     };
     Some((address, u16::from_str_radix(port, 16).ok()?))
 }

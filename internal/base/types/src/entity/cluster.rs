@@ -107,6 +107,8 @@ impl ClusterMeta {
     /// with the newer keys in [`NodeStatus::details`] that [`crate::NodeConditions`] reads. A lower-level node would
     /// never clear those keys.
     pub const CONDITIONS_LEVEL: u32 = 8;
+    /// First feature level with floating IPs and managed DNS records.
+    pub const FAILOVER_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::CONDITIONS_LEVEL`].
     pub fn has_conditions(&self) -> bool {

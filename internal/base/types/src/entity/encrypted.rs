@@ -120,6 +120,16 @@ impl EncryptedValues for AlertTarget {
     }
 }
 
+impl EncryptedValues for DnsZone {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
+        vec![&self.settings]
+    }
+
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
+        vec![&mut self.settings]
+    }
+}
+
 impl EncryptedValues for BackupSettings {
     fn encrypted_values(&self) -> Vec<&EncryptedValue> {
         vec![&self.secrets]
@@ -139,7 +149,7 @@ macro_rules! no_encrypted_values {
 no_encrypted_values! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
     Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths Rollout Job
-    Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview
+    Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview FloatingIp DnsName
 }
 
 /// The parts of a stored revision that are encrypted: both manifests, and the settings that may contain secrets.

@@ -108,6 +108,12 @@ pub enum Kind {
     Preview = 48,
     /// [`Sandbox`].
     Sandbox = 49,
+    /// [`FloatingIp`].
+    FloatingIp = 50,
+    /// [`DnsZone`].
+    DnsZone = 51,
+    /// [`DnsName`].
+    DnsName = 52,
 }
 
 /// A record type in the store.
@@ -245,6 +251,9 @@ entities! {
     DashboardLogin, |record| record.hash.clone();
     Preview, |record| Preview::key_of(&record.original, record.slot);
     Sandbox, |record| Sandbox::prefix_of(&record.deployment, &record.template, &record.owner) + &record.slot.to_string();
+    FloatingIp, |record| record.address.to_string();
+    DnsZone, |record| record.name.to_string();
+    DnsName, |record| record.name.to_string();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

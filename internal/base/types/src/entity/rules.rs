@@ -31,6 +31,8 @@ pub enum Component {
     Previews,
     /// Each node's control loop that manages its sandboxes and their prestarted containers.
     Sandboxes,
+    /// Each node's tasks for floating IPs and managed DNS records.
+    Failover,
 }
 
 /// Which clients may read the raw records of a kind.
@@ -104,6 +106,9 @@ impl Kind {
             Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
             Kind::Preview => (Deployer, Hidden, &[Component::Previews, Scheduler]),
+            Kind::FloatingIp => (Admin, Hidden, &[Component::Failover, Discovery]),
+            Kind::DnsZone => (Admin, Hidden, &[Rotation]),
+            Kind::DnsName => (Admin, Hidden, &[Component::Failover]),
             Kind::Sandbox => (Role::Sandbox, Hidden, &[Component::Sandboxes, Rotation]),
         };
         KindRules { write_role, visibility, wakes }
@@ -166,6 +171,9 @@ impl Entity {
             | Entity::AlertState(_)
             | Entity::DashboardSite(_)
             | Entity::DashboardLogin(_)
+            | Entity::FloatingIp(_)
+            | Entity::DnsZone(_)
+            | Entity::DnsName(_)
             | Entity::Preview(_)
             | Entity::BackupResult(_)
             | Entity::RecoveryRecipient(_) => None,
@@ -223,6 +231,9 @@ impl Entity {
             | Entity::AlertState(_)
             | Entity::DashboardSite(_)
             | Entity::DashboardLogin(_)
+            | Entity::FloatingIp(_)
+            | Entity::DnsZone(_)
+            | Entity::DnsName(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

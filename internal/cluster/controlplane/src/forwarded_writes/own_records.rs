@@ -2,7 +2,7 @@
 
 use jaco_state::View;
 use jaco_types::{
-    AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, Kind, LatePin, MeshPeer, Node, NodeId, NodeMark,
+    AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, FloatingIp, Kind, LatePin, MeshPeer, Node, NodeId, NodeMark,
     Preview, PushedImage, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
 };
 
@@ -14,6 +14,7 @@ use super::Change;
 /// - its status reports (`ReplicaObserved`) for replicas that are or were assigned to it
 /// - the image digest that a service's first pull resolved (`LatePin`)
 /// - the termination of its sandboxes
+/// - whether it can hold a floating IP, and the state of those that it holds
 /// - the release of its exclusive slots (the lock records of replicas that must never run twice)
 pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let own_key = || change.key == sender.to_string();
@@ -38,6 +39,7 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
             Some(pin) => change.is_new && view.needs_late_pin(pin),
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
         },
+        Kind::FloatingIp => is_own_floating_ip_update(view, sender, change),
         Kind::ExclusiveSlot => releases_own_slot(view, sender, change),
         Kind::ClusterMeta
         | Kind::Node
@@ -72,6 +74,8 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
         | Kind::AlertState
         | Kind::DashboardSite
         | Kind::DashboardLogin
+        | Kind::DnsZone
+        | Kind::DnsName
         | Kind::NodeOperation => false,
     }
 }
@@ -112,6 +116,20 @@ fn stops_own_sandbox(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(put) = change.put::<Sandbox>() else { return false };
     let changes_nothing_else = *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() };
     before.node == sender && put.stopped.is_some() && changes_nothing_else
+}
+
+/// Any node may change its own candidacy. The holder may also report its state or pass the address on, and the previous
+/// holder may report that it has released the address.
+fn is_own_floating_ip_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
+    let Some((before, put)) = view.get::<FloatingIp>(change.key).zip(change.put::<FloatingIp>()) else { return false };
+    let mut allowed = FloatingIp { candidates: put.candidates.clone(), ..before.clone() };
+    if before.holder == Some(sender) {
+        let FloatingIp { holder, previous, is_active, failure, .. } = put.clone();
+        allowed = FloatingIp { holder, previous, is_active, failure, ..allowed };
+    } else if before.previous == Some(sender) && put.previous.is_none() {
+        allowed.previous = None;
+    }
+    *put == allowed && before.candidates.symmetric_difference(&put.candidates).all(|node| *node == sender)
 }
 
 fn releases_own_slot(view: &View, sender: NodeId, change: &Change<'_>) -> bool {

@@ -1,11 +1,11 @@
 //! Marks unresponsive nodes as `unreachable` or `down`, and writes what the nodes report in their heartbeats to the
 //! cluster state. Also evicts replicas from nodes that send heartbeats, but cannot run containers or are unreachable
-//! over the WireGuard mesh.
+//! over the WireGuard mesh, and moves floating IPs to healthy nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::{Evictions, evaluate_liveness};
+use jaco_scheduler::{Evictions, assign_floating_ips, evaluate_liveness};
 use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::Node;
@@ -35,7 +35,9 @@ impl LoopBody for LivenessPass {
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         let Some((term, sessions)) = self.session_table.tick() else { return Ok(()) };
         let view: View = self.store.view();
-        let mut transactions = evaluate_liveness(&view, term, self.session_table.local_node(), &sessions);
+        let leader = self.session_table.local_node();
+        let mut transactions = assign_floating_ips(&view, term, leader, &sessions);
+        transactions.extend(evaluate_liveness(&view, term, leader, &sessions));
         transactions.extend(self.evictions.evaluate(&view, term, sessions.leading_for));
         let reports = self.session_table.reports();
         let reported = reports.iter().filter_map(|(node, report)| {

@@ -11,7 +11,7 @@ use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transact
 use jaco_types::secret::SecretText;
 use jaco_types::{
     Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, CopyState, DataKey, DataOwner,
-    DeploymentRevision, ExclusiveSlot, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability,
+    DeploymentRevision, DnsName, ExclusiveSlot, FloatingIp, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability,
     NodeState, NodeStatus, OwnedData, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState,
     Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
@@ -224,6 +224,9 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<Subnet>(&mut transaction, view, |record| record.node != local_node);
     fence_exclusive_slots(&mut transaction, view, new);
     pause_backups(&mut transaction, view, new, keys)?;
+    if new.origin == Origin::Backup {
+        pause_failover(&mut transaction, view);
+    }
     // After a restore from a backup, delete the firing alerts. They belong to the old cluster, which may still have
     // those problems.
     delete_all::<jaco_types::AlertState>(&mut transaction, view, |_| new.origin == Origin::Backup);
@@ -237,6 +240,16 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     });
     transaction.put(NodeSchedulability { id: local_node, schedulable: true });
     Ok(transaction.writes)
+}
+
+/// A restore may be a trial next to the original cluster, whose traffic it must not take.
+fn pause_failover(transaction: &mut Transaction, view: &View) {
+    for FloatingIp { address, interface, hook, .. } in view.list::<FloatingIp>().cloned() {
+        transaction.put(FloatingIp { is_paused: true, ..FloatingIp::new(address, interface, hook) });
+    }
+    for name in view.list::<DnsName>() {
+        transaction.put(DnsName { is_paused: true, failure: None, ..name.clone() });
+    }
 }
 
 /// Returns a volume record for each replica on another node that had anonymous volumes or modified files. The only

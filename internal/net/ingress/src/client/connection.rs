@@ -96,20 +96,20 @@ async fn serve_http(
 async fn with_setup_timeout<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
         result = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(result?),
-        () = grace_period_elapsed(worker) => Err(io::Error::other("the ingress is shutting down")),
+        () = grace_period_after(worker.draining.cancelled()) => Err(io::Error::other("the ingress is shutting down")),
     }
 }
 
-/// Resolves [`SHUTDOWN_GRACE_PERIOD`] after shutdown begins.
-async fn grace_period_elapsed(worker: &Worker) {
-    worker.draining.cancelled().await;
+/// Resolves [`SHUTDOWN_GRACE_PERIOD`] after `start`.
+async fn grace_period_after(start: impl Future<Output = ()>) {
+    start.await;
     tokio::time::sleep(SHUTDOWN_GRACE_PERIOD).await;
 }
 
-/// Runs a connection until it closes, times out, or has finished its requests during shutdown.
+/// Runs a connection until it closes, times out, or has finished its requests after keep-alive has ended.
 async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>, activity: &Activity) {
     let mut timer = pin!(tokio::time::sleep_until(Instant::now().into()));
-    let mut grace_period_elapsed = pin!(grace_period_elapsed(worker));
+    let mut grace_period_elapsed = pin!(grace_period_after(worker.until_keep_alive_ends()));
     let mut registered = false;
     let mut closing = false;
     poll_fn(|cx| {
@@ -124,7 +124,7 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
         }
         // After its first poll, `grace_period_elapsed` wakes this task itself, so it does not need to be polled on every
         // request.
-        if !closing && (!registered || worker.is_draining()) {
+        if !closing && (!registered || worker.ends_keep_alive()) {
             registered = true;
             if grace_period_elapsed.as_mut().poll(cx).is_ready() {
                 closing = true;

@@ -13,7 +13,7 @@ pub(super) const HEADER: usize = 4;
 
 /// The attribute in which every object type names its table.
 pub(super) const TABLE_NAME: u16 = 1;
-const TABLE_FLAGS: u16 = 2;
+pub(super) const TABLE_FLAGS: u16 = 2;
 const CHAIN_NAME: u16 = 3;
 const CHAIN_HOOK: u16 = 4;
 const CHAIN_POLICY: u16 = 5;

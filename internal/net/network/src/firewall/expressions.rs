@@ -3,7 +3,7 @@
 //! An expression loads a value into a register or compares a register. The attribute numbers come from
 //! `linux/netfilter/nf_tables.h`.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, Subnet};
@@ -18,6 +18,10 @@ const SECOND: i32 = libc::NFT_REG_2;
 const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 const DESTINATION_NAT: u32 = 32;
 const CONFIRMED: u32 = 8;
+/// TCP flags.
+const SYN: u8 = 2;
+const RST: u8 = 4;
+const ACK: u8 = 16;
 /// The flag that makes a limit match packets that exceed it.
 const OVER: i32 = 1;
 
@@ -74,6 +78,8 @@ pub(super) enum Match {
     InSet(Address, &'static str),
     /// `ip daddr 10.243.0.0/16`
     InRange(Address, Ipv4Net),
+    /// `ip daddr 192.0.2.1` or `ip6 daddr 2001:db8::1`
+    ToAddress(IpAddr),
     /// `meta nfproto ipv6`
     Ipv6,
     /// `meta nfproto ipv4 tcp dport 53`
@@ -84,6 +90,8 @@ pub(super) enum Match {
     WithoutSyn,
     /// `tcp flags & rst == 0`, after [`Match::Tcp`]
     WithoutReset,
+    /// `tcp flags & (syn | ack) == syn`, after [`Match::Tcp`]
+    OnlySyn,
     /// `fib daddr type local`
     ToThisHost,
     /// `fib saddr . iif oif missing`
@@ -134,11 +142,11 @@ impl Match {
         let family = |family: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([family as u8])];
         let ipv4_only = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
         // Load four bytes to match the mask size: the header length, the flags and the window.
-        let without_flag = |flag: u8| {
+        let tcp_flags = |flags: u8, expected: u8| {
             vec![
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 12, 4),
-                mask(FIRST, [0, flag, 0, 0]),
-                equals([0; 4]),
+                mask(FIRST, [0, flags, 0, 0]),
+                equals([0, expected, 0, 0]),
             ]
         };
         match self {
@@ -156,6 +164,13 @@ impl Match {
                 mask(FIRST, range.netmask().octets()),
                 equals(range.network().octets()),
             ]),
+            Match::ToAddress(IpAddr::V4(address)) => {
+                ipv4_only(&[Address::Destination.load(FIRST), equals(address.octets())])
+            }
+            Match::ToAddress(IpAddr::V6(address)) => {
+                let destination = payload(FIRST, libc::NFT_PAYLOAD_NETWORK_HEADER, 24, 16);
+                [family(libc::NFPROTO_IPV6), vec![destination, equals(address.octets())]].concat()
+            }
             Match::Ipv6 => family(libc::NFPROTO_IPV6),
             Match::ToPort(protocol, port) => ipv4_only(&[
                 meta(libc::NFT_META_L4PROTO, FIRST),
@@ -164,8 +179,9 @@ impl Match {
                 equals(port.to_be_bytes()),
             ]),
             Match::Tcp => vec![meta(libc::NFT_META_L4PROTO, FIRST), equals([protocol_number(Protocol::Tcp)])],
-            Match::WithoutSyn => without_flag(2),
-            Match::WithoutReset => without_flag(4),
+            Match::WithoutSyn => tcp_flags(SYN, 0),
+            Match::WithoutReset => tcp_flags(RST, 0),
+            Match::OnlySyn => tcp_flags(SYN | ACK, SYN),
             Match::ToThisHost => {
                 let address_type = 3;
                 let of_destination = 2;

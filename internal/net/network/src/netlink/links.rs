@@ -1,14 +1,18 @@
 //! Finds, creates, configures and deletes network interfaces.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
-use super::{Attribute, CREATE, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested, text};
+use super::{Attribute, CREATE, DUMP, IPV4, Message, REPLACE, Received, Socket, bytes, if_present, nested, text};
 
 /// Sizes of `struct ifinfomsg` and `struct ifaddrmsg`.
 const LINK_HEADER: usize = 16;
 const ADDRESS_HEADER: usize = 8;
 const UP: u32 = libc::IFF_UP as u32;
+
+/// The end of the label of an IPv4 floating IP, as in `eth0:jaco`. It tells the address apart from the node's own.
+pub const FLOATING_IP_LABEL: &str = ":jaco";
 
 /// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +113,42 @@ impl Socket {
         }
         Ok(())
     }
+
+    /// Adds a floating IP to an interface, or renews its lifetime.
+    pub(crate) fn add_floating_ip(&self, index: u32, name: &str, ip: IpAddr, lifetime: Duration) -> io::Result<()> {
+        let mut message = floating_ip_message(libc::RTM_NEWADDR, CREATE | REPLACE, index, name, ip);
+        // With a preferred lifetime of zero, the address is never the source of an outgoing IPv6 connection.
+        let lifetimes = [0, lifetime.as_secs() as u32, 0, 0].map(u32::to_ne_bytes).concat();
+        // Duplicate address detection would disable the address if the previous holder still had it.
+        let flags = libc::IFA_F_NODAD | libc::IFA_F_NOPREFIXROUTE;
+        message.attributes.extend([bytes(libc::IFA_CACHEINFO, lifetimes), bytes(libc::IFA_FLAGS, flags.to_ne_bytes())]);
+        self.call(&[message]).map(drop)
+    }
+
+    /// Removes a floating IP from an interface, if it is there.
+    pub(crate) fn delete_floating_ip(&self, index: u32, name: &str, ip: IpAddr) -> io::Result<()> {
+        match self.call(&[floating_ip_message(libc::RTM_DELADDR, 0, index, name, ip)]) {
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+}
+
+fn floating_ip_message(kind: u16, flags: u16, index: u32, name: &str, ip: IpAddr) -> Message {
+    let (start, attributes) = match ip {
+        IpAddr::V4(ip) => {
+            // A label has at most 15 characters.
+            let label = text(libc::IFA_LABEL, &format!("{name:.10}{FLOATING_IP_LABEL}"));
+            ([IPV4, 32, 0, 0], vec![bytes(libc::IFA_LOCAL, ip.octets()), label])
+        }
+        IpAddr::V6(ip) => ([libc::AF_INET6 as u8, 128, 0, 0], vec![bytes(libc::IFA_LOCAL, ip.octets())]),
+    };
+    Message { kind, flags, header: [start, index.to_ne_bytes()].concat(), attributes }
+}
+
+/// Returns whether a netlink message reports a floating IP, whose lifetime is renewed every second.
+pub(crate) fn is_floating_ip_event(kind: u16, body: Received<'_>) -> bool {
+    kind == libc::RTM_NEWADDR && body.after(ADDRESS_HEADER).get(libc::IFA_LABEL).text().ends_with(FLOATING_IP_LABEL)
 }
 
 /// Returns the name of the interface that a netlink message reports as down.

@@ -69,6 +69,9 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::DashboardLogin
         | Kind::Preview
         | Kind::Sandbox
+        | Kind::FloatingIp
+        | Kind::DnsZone
+        | Kind::DnsName
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken
