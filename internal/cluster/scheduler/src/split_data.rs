@@ -2,6 +2,8 @@
 //!
 //! A volume name refers to a separate volume on each node. An additional replica therefore starts empty on another
 //! node, or shares the files on the same node.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Updates a directory from project files (which `jaco apply` uploads), preserving changes that a container made.
 //!
-//! This is a three-way merge, as package managers do for configuration files. It compares three versions of each path:
-//! the one last shipped, the one on disk, and the new one.
+//! This is called *seeding*. It is a three-way merge, as package managers do for configuration files. It compares three
+//! versions of each path: the one last shipped, the one on disk, and the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};

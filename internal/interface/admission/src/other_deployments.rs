@@ -1,6 +1,8 @@
 //! Checks a spec against the data of other deployments. A second deployment of the same files (`jaco apply -p NAME`)
 //! must not write to that data, and a renamed deployment triggers a warning that its data is not carried over.
 //! Does no I/O.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::collections::BTreeMap;
 

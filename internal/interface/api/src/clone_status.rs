@@ -1,4 +1,4 @@
-//! Formats the messages about nodes that were cloned or restored from a snapshot.
+//! Formats the messages about nodes that were cloned, or restored from a disk or VM snapshot.
 
 use jaco_consensus::SelfCheckFinding;
 use jaco_state::View;
@@ -38,8 +38,10 @@ fn unconfirmed_detail() -> (&'static str, String) {
 pub(crate) fn details(view: &View, findings: &[(NodeId, SelfCheckFinding)], node: &Node) -> Vec<(String, String)> {
     let record = view.get::<NodeMark>(&node.id.to_string());
     let hostname = node.hostname.as_str();
+    // `data_waits`: the node's data may be outdated, so its stateful replicas wait for `jaco node accept-data`.
     let awaiting_acceptance =
         record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::data_waits_message(hostname)));
+    // `is_ahead`: the node has Raft log entries that the cluster's only voter lost when that voter was restored.
     let excluded = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::excluded_message(hostname)));
     let reported = findings.iter().filter(|(reported, _)| *reported == node.id).map(|(_, finding)| match finding {
         SelfCheckFinding::Restored => (SNAPSHOT_RESTORED_DETAIL, RESTORED_MESSAGE.to_owned()),

@@ -338,7 +338,7 @@ impl Printable for RestoredCluster {
         if self.volumes.is_none() {
             steps.push(self.fetch_command.clone());
         }
-        steps.push("jaco backup resume, unless this is a restore test".to_owned());
+        steps.push("jaco backup resume (unless this is a restore test)".to_owned());
         let steps = String::from_iter(steps.iter().map(|step| format!("  {step}\n")));
         let volumes = paragraphs(self.volumes.iter().flatten(), None);
         format!("Restored the cluster state and images on {}.\n{volumes}Next:\n{steps}", self.hostname)

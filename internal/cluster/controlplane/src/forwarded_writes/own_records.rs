@@ -1,4 +1,6 @@
 //! Decides which records a node may write on its own behalf, without an operator identity. Performs no I/O.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use jaco_state::View;
 use jaco_types::{

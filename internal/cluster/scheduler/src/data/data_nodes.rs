@@ -3,6 +3,8 @@
 //!
 //! This covers all data below feature level 7, and sockets and system paths at any level. [`update`] writes the
 //! entries.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 pub(crate) mod update;
 

@@ -1,6 +1,8 @@
 //! Finds the node that stores each replica's copy of a volume or host path. Does no I/O.
 //!
 //! This is the node with the highest [precedence](super::precedence), unless two replicas exchange their copies.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 

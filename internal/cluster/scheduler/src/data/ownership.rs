@@ -1,4 +1,6 @@
 //! Determines which deployment owns a volume copy (a volume on one node) for backups and restores. Does no I/O.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};

@@ -45,8 +45,8 @@ pub(crate) enum ImageError {
     #[error("{identity} has reached the limit of {limit} pushed tags; remove some with `jaco image remove`")]
     TooManyTags { identity: String, limit: usize },
     #[error(
-        "found no image pushed as {image:.80} that {identity} may remove; other images are deleted with the last \
-         revision that uses them"
+        "found no image pushed as {image:.80} that {identity} may remove; images that were not pushed are deleted \
+         with the last revision that uses them"
     )]
     NothingToRemove { identity: String, image: String },
 }

@@ -2,6 +2,8 @@
 //!
 //! On its first start, a new database version upgrades or rejects the existing files, and a rollback does not undo an
 //! upgrade. An image that declares its volume at a different path starts empty.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

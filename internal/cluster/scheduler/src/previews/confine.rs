@@ -132,7 +132,7 @@ fn isolate_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut 
                 // Docker would copy the image's files into an empty volume, even for a read-only mount.
                 (*read_only, *nocopy) = (true, true);
                 // Remove the `pre_backup` hook. A backup of the volume would run it and rely on it instead of stopping
-                // the writers.
+                // the containers that write to the volume.
                 container.hooks.pre_backup.clear();
             }
         }

@@ -1,4 +1,6 @@
 //! Selects a new node for a lost volume copy: one whose node is down or was removed. Does no I/O.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,6 @@
 //! Explains why existing Docker Compose volumes block a first apply, and lists the user's options. Does no I/O.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 

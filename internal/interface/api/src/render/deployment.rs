@@ -1,4 +1,6 @@
 //! Renders deployments and their revisions.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Compares the volumes on the nodes with the volume records, to list them and to let an operator choose the copy
 //! that replicas use.
 //!
-//! A *copy* is the instance of a volume on one node. The cluster state has a `VolumeCopy` record for it.
+//! A *copy* is the instance of a volume on one node. The cluster state has a `VolumeCopy` record for it. The
+//! record's `writers` are the replicas that own the data, running or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 

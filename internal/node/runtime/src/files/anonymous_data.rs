@@ -3,6 +3,11 @@
 //!
 //! The rule: **written data is deleted only on request.** An anonymous volume counts as written from its first start
 //! until it is found empty while its containers are stopped. No container is removed before its data has a record.
+//!
+//! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::time::Duration;
 
@@ -29,6 +34,7 @@ impl Files {
             let _lock = self.write_locks.lock(name).await;
             let location = Location::Volume(name.clone());
             let state_file = StateFile::read(layout, &location).await?;
+            // A running container may write to the volume, which invalidates its last size measurement (`look`).
             if let Some(state_file) = state_file.filter(|state_file| data_mounts.is_up && state_file.look.is_some()) {
                 StateFile { look: None, ..state_file }.write(layout, &location).await?;
             }

@@ -4,6 +4,9 @@
 //! Each copy is a directory with a single file, and its state file contains the name of its record. A copy that just
 //! arrived or was displaced by another is *parked*: it is stored under the record name instead of in the replica's
 //! directory.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,14 @@
 //! Reconciles this node's volumes with their records: blocks containers from starting on an invalid copy, and reports
 //! which volumes were written to.
 //!
-//! A *copy* is one node's instance of a volume, and has a record in the cluster state. It is *outdated* if another copy
-//! has replaced it. A *recorded file* is a project file that a container has modified, and is tracked like a volume.
+//! A *copy* is one node's instance of a volume. It is *outdated* (superseded) if another copy has replaced it. Two
+//! things describe a copy:
+//! - Its *record* in the cluster state. The record's *writers* are the replicas that own the data, running or not.
+//! - Its *state file* on the node's disk. The file's *phase* says whether the copy is new, in use, being received from
+//!   a move or restore, or moved (the source or destination of a move).
+//!
+//! *Project files* are the sources of bind mounts with relative paths, which `jaco apply` uploads. A *recorded file* is
+//! a project file that a container has modified. It has a record and a state file, like a volume.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -83,8 +89,8 @@ impl Files {
         if service.reschedule == Reschedule::Always {
             return Ok(());
         }
-        // The replica may have been scheduled while a move was committing. This node then has no outdated copy to fail
-        // the check above, and would create an empty volume.
+        // The replica may have been scheduled here while its anonymous volume or file was being moved to another node.
+        // The loop above checks only this node's copies, so the replica would pass it and start with an empty volume.
         let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
         let is_missing_locally = |copy: &&VolumeCopy| {
             copy.is_written
@@ -100,8 +106,9 @@ impl Files {
         }
     }
 
-    /// Like `check_copies`, for an anonymous volume that a container is about to inherit. If the previous container did
-    /// not mount the volume, only the image shows that it is needed.
+    /// Like `check_copies`, for an anonymous volume that a container is about to inherit. `check_copies` skips a volume
+    /// that the previous container did not mount. Whether the new container mounts it depends on the image's `VOLUME`
+    /// paths, which are read only when the container is created.
     pub(crate) async fn check_inherited(&self, name: &str, service: &jaco_types::ServiceSpec) -> Result<(), UserError> {
         let view = self.store.view();
         let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
@@ -120,8 +127,8 @@ impl Files {
         copies.filter(|copy| !copy.writers.is_empty() && copy.is_mounted_by(spec, replica)).collect()
     }
 
-    /// Updates the records of all volumes. This also creates records for volumes that predate the feature level that
-    /// introduced them.
+    /// Updates the records of all volumes. This also creates the missing records of volumes from before the cluster was
+    /// upgraded to a version that keeps such records.
     pub(crate) async fn report_volumes(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut names: BTreeSet<String> = view
@@ -130,8 +137,8 @@ impl Files {
             .map(|copy| copy.volume.clone())
             .chain(self.volumes_with_state_file())
             .collect();
-        // List Docker's volumes once, because a node that rejoined has volumes without state files. No more can appear
-        // while the daemon runs.
+        // A node that rejoined has volumes without state files, which only Docker's volume list reveals. Reading that
+        // list once is enough, because no more such volumes can appear while the daemon runs.
         let unlisted = view
             .cluster()
             .filter(|cluster| cluster.records_volumes() && !self.has_listed_volumes.load(Ordering::Relaxed));
@@ -145,7 +152,8 @@ impl Files {
             );
         }
         let mut result = Ok(());
-        // Always recheck a seeded volume, because reporting its last merge of project files may have failed.
+        // Skip a current copy that is already recorded as written, unless it is filled from an archive of project files
+        // (its `seed`). The node may have merged a newer archive into it and then failed to record that.
         let is_final = |name: &String| {
             view.copy_on(name, self.node)
                 .is_some_and(|copy| copy.is_written && !copy.is_superseded() && copy.seed.is_none())
@@ -172,14 +180,18 @@ impl Files {
         let found = self.find(name).await?;
         let before = view.copy_on(name, self.node);
         let after = match (before, found.map(|found| (found.volume, found.state_file))) {
+            // The data of an outdated copy is gone, so delete the record.
             (Some(before), None | Some((_, StateFile { phase: Phase::New, .. }))) if before.is_superseded() => None,
             (Some(before), Some((_, state_file))) if state_file.phase.has_content() => {
+                // The copy counts as written unless its last size measurement (`look`) found it empty.
                 let is_written = state_file.look.is_none_or(|measurement| !measurement.is_empty);
                 let is_named = before.owner().is_none();
+                // `blob` is the archive of project files that was last unpacked into the volume.
                 let seed = if is_named { state_file.blob } else { None };
                 Some(VolumeCopy { is_written, seed, ..before.clone() })
             }
             (None, Some((volume, state_file))) => self.initial_record(&view, &volume, state_file),
+            // Keep the record of a current copy even if its data is missing, so that no replica starts without it.
             (before, _) => before.cloned(),
         };
         if after.as_ref() == before {
@@ -213,11 +225,12 @@ impl Files {
             return None;
         }
         let state = match state_file.phase {
-            // Content that was saved before a restore is not a copy of any volume.
+            // A volume with a size measurement (`look`) but no record holds the old content that a restore set aside.
+            // It is not a copy of any volume, so it needs no record.
             Phase::InUse if state_file.look.is_some() => return None,
             Phase::InUse => CopyState::Valid,
-            // The source and destination of a move have the same phase. This is the source if a copy on another node
-            // has writers.
+            // The source and destination of a move have the same phase. If replicas own a copy on another node, this
+            // one is the source, which the move left outdated.
             Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Outdated,
             Phase::Moved | Phase::New | Phase::Receiving => return None,
         };

@@ -1,4 +1,7 @@
 //! Updates the secrets of running containers, and deletes files that no container needs anymore.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

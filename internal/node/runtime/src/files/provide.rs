@@ -1,4 +1,7 @@
 //! Updates a replica's project files and volumes before its container is created or started.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Saves the content that a restore replaces in a separate volume, and deletes it after a week.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -65,6 +68,7 @@ pub(crate) struct SavedCopy {
 impl SavedCopy {
     /// Keeps the saved copy. Must be called immediately before the content is replaced.
     pub(crate) async fn confirm(self, files: &Files) -> Result<(), UserError> {
+        // The size measurement (`look`) also keeps `initial_record` from recording this volume as a copy.
         let measurement = Some(Measurement { is_empty: false, bytes: Some(self.bytes) });
         StateFile { look: measurement, ..StateFile::in_phase(Phase::InUse) }
             .write(&files.options.layout, &self.location)

@@ -1,4 +1,6 @@
 //! Defines the node-local inputs of a plan, which are not part of the cluster state.
+//!
+//! A *plan* decides the next *step* for each replica on this node, such as creating or starting its container.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +21,8 @@ pub struct Facts<'a> {
     /// Whether the containers were watched continuously since the last plan. If not, an exited container does not count
     /// as a failure.
     pub was_watched: bool,
-    /// Whether replica status reports are being written, so those in the cluster state may be about to change.
+    /// Whether this node is currently committing replica status reports. If so, the reports in the cluster state may be
+    /// about to change.
     pub is_reporting: bool,
     /// The node's permission to run exclusive replicas.
     pub permits: &'a ExclusivePermits,
@@ -33,7 +36,7 @@ pub struct Facts<'a> {
     pub retiring: &'a BTreeSet<String>,
     /// Volumes that are being copied. No container may run on them.
     pub locked_volumes: &'a BTreeSet<String>,
-    /// Replicas whose volumes a backup is copying while their containers are paused, or is about to. Their steps are
+    /// Replicas whose containers a backup has paused, or is about to pause, to copy their volumes. Their steps are
     /// deferred.
     pub frozen: &'a BTreeSet<ReplicaId>,
     /// The wall clock time at which the host booted or Docker came back up. A container that exited earlier may have

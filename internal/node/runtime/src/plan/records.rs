@@ -87,6 +87,7 @@ impl<'a> NodeRecords<'a> {
 
     /// Returns the replicas whose containers mount the named volume, anonymous volume or file with this name.
     pub fn mounting(&self, volume: &str) -> Vec<WantedReplica<'a>> {
+        // An anonymous volume or file is in use only while its record lists a replica that owns it (`writers`).
         let copy = self.view.copy_on(volume, self.node).filter(|copy| !copy.writers.is_empty());
         let mounts_data = |wanted: &WantedReplica<'_>| {
             wanted.mounts_volume(volume)

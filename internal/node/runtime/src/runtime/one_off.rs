@@ -17,8 +17,9 @@ use crate::error::OneOffError;
 use crate::plan::Step;
 
 impl Runtime {
-    /// Starts the container, which is stopped and removed when the returned `Intervention` is dropped. `revision` is
-    /// the one for which the operator's permissions were checked.
+    /// Starts the container. The returned `Intervention` is a guard: the reconciler ignores the container until the
+    /// guard is dropped, and then stops and removes it. `revision` is the one for which the operator's permissions were
+    /// checked.
     pub async fn run_one_off(
         &self,
         deployment: &DeploymentName,

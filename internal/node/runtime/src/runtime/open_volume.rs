@@ -1,4 +1,7 @@
 //! Opens a volume for a backup, restore or move, and reads and writes it through a helper container.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::sync::Arc;
 

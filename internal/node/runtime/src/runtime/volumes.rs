@@ -1,4 +1,7 @@
 //! Lists, finds and removes this node's volumes, for operator commands.
+//!
+//! A *state file* is the file on this node's disk that describes a volume or directory: what was unpacked into it, and
+//! its *phase* (new, in use, being received, or moved).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
