@@ -150,7 +150,7 @@ pub enum Command {
     /// Write the man pages to a directory (for packaging).
     #[command(hide = true)]
     Manual { directory: std::path::PathBuf },
-    /// Validate project files locally, without a cluster.
+    /// Validate jaco.yaml and compose files locally, without a cluster.
     Validate(validate::Arguments),
     /// Check that this host meets the requirements for a node.
     Doctor(doctor::Arguments),

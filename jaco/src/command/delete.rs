@@ -41,7 +41,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if response.was_preview && invocation.is_text_output() {
         invocation.note("This is a preview, so its volumes are also deleted, unless another deployment mounts them.");
     } else if invocation.is_verbose() {
-        // In `docker compose down`, this flag removes the volumes.
+        // In `docker compose down`, `-v` removes the volumes.
         invocation.note("Note: -v means --verbose here. Named volumes are kept; remove them with `jaco volume remove`");
     }
     if arguments.wait {

@@ -19,7 +19,7 @@ use crate::wait::Target;
 /// Arguments of `scale`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  jaco scale shop/web=3\n  jaco scale shop web=3 worker=0\n\nThe next apply \
-                        restores the replica counts from the project files.")]
+                        restores the replica counts from jaco.yaml or the compose file.")]
 pub struct ScaleArguments {
     /// <deployment>/<service>=<number>, or <deployment> <service>=<number>.
     #[arg(required = true, value_name = "SERVICE=NUMBER")]

@@ -1,4 +1,4 @@
-//! Implements `validate`, which checks the project files locally, without a cluster.
+//! Implements `validate`, which checks jaco.yaml and the compose files locally, without a cluster.
 
 use std::collections::BTreeMap;
 

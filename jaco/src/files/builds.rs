@@ -182,7 +182,7 @@ impl Builds {
     ) -> Result<FinishedBuild, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
         let unknown =
-            || UserError::internal("the daemon requested a build that the project files do not define", service);
+            || UserError::internal("the daemon requested a build that the compose files do not define", service);
         let project = self.texts.project().ok_or_else(unknown)?;
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
@@ -262,7 +262,7 @@ async fn follow(
             Some(Event::AdditionalContext(name)) => {
                 let unknown = || {
                     UserError::internal(
-                        "the daemon requested a build context that the project files do not define",
+                        "the daemon requested a build context that the compose files do not define",
                         &name,
                     )
                 };

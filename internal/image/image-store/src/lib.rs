@@ -3,13 +3,14 @@
 //! An image is a tree of blobs (an index, manifests, configurations and layers), each identified by its digest. A blob
 //! comes from this node's disk, or else from a node that has it, or else from the image's upstream registry. One node
 //! downloads a blob from the upstream registry, and the others stream it from that node as it arrives. Docker pulls
-//! from a [`Registry`] on loopback, and pushes the images that it builds there.
+//! from a [`Registry`] on loopback, and pushes to it the images that it builds.
 //!
 //! Invariants:
 //! - A blob under its final name was hashed and synced by this node, and is hashed again whenever it is read in full.
-//! - A revision references an image that has no upstream registry only after a quorum has it ([`Images::replicate`]).
+//! - An image that has no upstream registry, such as one built in the cluster, must be on a quorum of the nodes before
+//!   a deployment's revision may reference it ([`Images::replicate`]).
 //! - No node deletes a blob of such an image while the cluster state, as confirmed by the leader, references it, or
-//!   while an apply is about to.
+//!   while an apply is about to add a reference.
 //! - Blobs never use the disk space that the cluster state needs.
 
 mod backup;

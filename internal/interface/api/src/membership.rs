@@ -36,7 +36,8 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
     if request.feature_level == 0 {
         return Err(UserError::new(
             ErrorCode::VersionIncompatible,
-            "the joining node did not report its feature level",
+            "the joining node did not report which data formats it supports (its feature level); install the version \
+             of jacod that the other nodes run",
         ));
     }
     if request.public_names.len() > Node::MAX_PUBLIC_NAMES {

@@ -32,8 +32,8 @@ impl Initialized {
         );
         text += &format!(
             "\nSave the operator token and the recovery key now; they are not shown again. The token gives an \
-             operator remote{separator}access (identity bootstrap). Backups cannot be restored without the recovery \
-             key.\n"
+             operator remote{separator}access as the identity `bootstrap`. Backups cannot be restored without the \
+             recovery key.\n"
         );
         if let Some(path) = &self.context_file {
             text += &format!("Context for remote use: {} (jaco context import)\n", path.display());

@@ -23,7 +23,7 @@ pub struct Route {
     pub strip_path: bool,
     /// The nodes that currently serve the route.
     pub hosts: Vec<String>,
-    /// Whether the route forwards to the deployment's sandboxes instead of a service.
+    /// Whether the route forwards to the deployment's sandboxes (containers for untrusted code) instead of a service.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_for_sandboxes: bool,
 }

@@ -31,6 +31,7 @@ pub fn merge(responses: Vec<(&Hostname, v1::NodeHistory)>, points: u32) -> Resul
     Ok(subjects.into_values().flat_map(summarize).collect())
 }
 
+/// Adds `other` to `sum`, point by point. NaN means that nothing was measured, so the other value is used alone.
 fn add(sum: &mut v1::Curve, other: &v1::Curve) {
     let plus = |one: f32, other: f32| if one.is_nan() || other.is_nan() { one.max(other) } else { one + other };
     let peak = if sum.quantity == LATENCY { f32::max } else { plus };
@@ -38,8 +39,10 @@ fn add(sum: &mut v1::Curve, other: &v1::Curve) {
     sum.peaks.iter_mut().zip(&other.peaks).for_each(|(sum, other)| *sum = peak(*sum, *other));
 }
 
-/// Computes the statistics of the time series of one node, service, volume or route over the whole period, and converts
-/// total request time to latency.
+/// Computes the statistics of the time series of one node, service, volume or route over the whole period.
+///
+/// Until here, the means of the latency series hold the time spent on requests per second, which can be summed across
+/// nodes. Dividing them by the request rate yields the mean latency.
 fn summarize(mut all_series: Vec<v1::Curve>) -> Vec<v1::Curve> {
     for series in &mut all_series {
         let known = Vec::from_iter(series.means.iter().filter(|mean| !mean.is_nan()).map(|mean| f64::from(*mean)));

@@ -145,6 +145,7 @@ pub(super) fn is_priority_limit(name: &str) -> bool {
     ["nice", "rtprio"].contains(&name.to_ascii_lowercase().as_str())
 }
 
+/// Describes a mapped device by its host path.
 pub(super) fn device(DeviceMapping { host, container: _, permissions: _ }: &DeviceMapping) -> String {
     host.clone()
 }
@@ -182,7 +183,8 @@ pub(super) fn is_no_new_privileges(option: &str) -> bool {
     ["no-new-privileges", "no-new-privileges=true", "no-new-privileges:true"].contains(&option)
 }
 
-/// No health check field grants host access, because the check runs inside the container.
+/// No health check field grants host access, because the check runs inside the container. This function exists so that
+/// a new field does not compile until it has been reviewed here.
 pub(super) fn review_healthcheck(check: &Healthcheck) {
     let Healthcheck { test: _, interval: _, timeout: _, start_period: _, start_interval: _, retries: _ } = check;
 }

@@ -60,8 +60,8 @@ pub(crate) enum ServiceError {
     )]
     UnknownHost { service: ServiceName, host: Hostname },
     #[error(
-        "stopping service {service:?} would delete the data in its project files or anonymous volumes; use a named \
-         volume in the manifest, or delete the data with `jaco scale {deployment}/{service}=0`"
+        "stopping service {service:?} would delete the data in its anonymous volumes, or its changes to bind-mounted \
+         files; use a named volume, or delete the data with `jaco scale {deployment}/{service}=0`"
     )]
     StopDeletesData { deployment: DeploymentName, service: ServiceName },
     #[error("cannot scale {0}: a preview runs one replica of each service; use `jaco stop` and `jaco start` instead")]

@@ -20,8 +20,8 @@ pub(crate) enum MissingFeature {
     )]
     Https,
     #[error(
-        "a node runs a version that does not support project files, secrets, volume commands, placement rules or \
-         one-shot services; upgrade all nodes first"
+        "a node runs a version that does not support bind mounts with relative paths, secrets, volume commands, \
+         placement rules or one-shot services; upgrade all nodes first"
     )]
     Projects,
     #[error(

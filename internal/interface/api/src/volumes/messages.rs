@@ -144,7 +144,8 @@ pub(super) fn restore(discards_content: bool, deployment: &str) -> Restore {
 }
 
 fn unknown_verb() -> UserError {
-    UserError::new(ErrorCode::VersionIncompatible, "the volume's node does not support this command")
+    let text = "the volume's node does not support this command; upgrade jacod on that node";
+    UserError::new(ErrorCode::VersionIncompatible, text)
 }
 
 pub(super) fn to_older_node(

@@ -14,7 +14,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.has_anonymous_volumes)
             && !is_recorded()
         {
-            found.insert(format!("the anonymous volumes and modified project files of {} on {host}", replica.id));
+            found.insert(format!("the anonymous volumes and modified bind-mounted files of {} on {host}", replica.id));
         }
         // Volume commands can access a volume that the cluster created, even if this deployment declares it as
         // external.
@@ -69,7 +69,8 @@ mod tests {
         let observed =
             ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
         cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(observed)).unwrap();
-        let expected = ["the anonymous volumes and modified project files of shop-db-0 on a", "the path /srv/db on a"];
+        let expected =
+            ["the anonymous volumes and modified bind-mounted files of shop-db-0 on a", "the path /srv/db on a"];
         assert_eq!(unlisted(&cluster.store.view()), expected);
     }
 

@@ -121,7 +121,7 @@ impl Options {
                 "z" | "Z" => report.note(
                     "volumes.options",
                     field,
-                    "JACO applies SELinux labels to project files, but not to host paths",
+                    "JACO applies SELinux labels to the bind mounts that it uploads, but not to host paths",
                 ),
                 word if PROPAGATIONS.contains(&word) => options.propagation = Some(word.to_owned()),
                 other => {
