@@ -28,7 +28,7 @@ pub enum Command {
     Pause(RolloutSelector),
     /// Resume a rollout and retry failed replicas.
     Resume(RolloutSelector),
-    /// Roll the whole deployment back to the previous revision.
+    /// Roll the whole deployment back to its last successful revision.
     Abort(RolloutSelector),
 }
 

@@ -24,7 +24,7 @@ enum Rank {
 /// The node's previous address, according to its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PreviousAddress {
-    /// The host is not a node.
+    /// The host is not in a cluster yet.
     Nothing,
     /// The node was created by a version that selected the lowest address at each start.
     Lowest,
@@ -121,7 +121,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Whether the file leaves the host part of both addresses unspecified.
+    /// Whether the configuration file leaves the host part of both addresses unspecified.
     pub(super) fn are_unspecified(self) -> bool {
         self.listen.ip().is_unspecified() && self.cluster.ip().is_unspecified()
     }

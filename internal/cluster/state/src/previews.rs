@@ -1,4 +1,4 @@
-//! Finds previews (temporary copies of a deployment) and their data in a view.
+//! Finds previews (temporary copies of a deployment) and their data in a view of the cluster state.
 
 use jaco_types::{Deployment, DeploymentName, NodeId, Preview, VolumeCopy, split_preview_name};
 
@@ -18,7 +18,8 @@ impl View {
         self.preview(name).is_some() && self.get::<Deployment>(name.as_str()).is_some_and(has_sleeping_service)
     }
 
-    /// Returns whether a preview created this copy of a volume, and no other deployment has taken it over or mounts it.
+    /// Returns whether a preview created this copy (a volume's data on one node), and no other deployment has taken it
+    /// over or mounts it.
     pub fn is_preview_data(&self, preview: &Preview, copy: &VolumeCopy) -> bool {
         let is_owned_by_preview = copy.deployment == preview.name && !copy.is_external();
         let is_created_by_preview = is_owned_by_preview && preview.began_empty_on.contains(&copy.node);

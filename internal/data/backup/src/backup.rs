@@ -25,8 +25,8 @@ use crate::{Backups, Report, added_bytes, cluster_key, copies, join_errors, rest
 
 /// Batch size for volumes that no service uses. Jobs may have left hundreds of them.
 const UNUSED_BATCH_SIZE: usize = 16;
-/// Maximum number of attempts to quiesce the volumes on all nodes at the same time. A volume is quiesced (*settled* in
-/// the code) while no job runs on it and no container can start or stop on it.
+/// Maximum number of attempts to settle the volumes on all nodes at the same time. A volume is *settled* while no job
+/// runs on it and no container can start or stop on it.
 const MAX_ATTEMPTS: usize = 3;
 /// A staging copy (the local copy of a volume that restic reads) older than this is synced again before the containers
 /// are frozen, to keep the freeze short.
@@ -218,7 +218,7 @@ impl<'a> BackupRun<'a> {
         let must_catch_up = waits || staged_at.elapsed() > STAGING_FRESH_PERIOD;
         for _ in 0..if must_catch_up { MAX_ATTEMPTS } else { 0 } {
             // The staging copies of the node that finished first are stale by now, and its volumes are no longer
-            // quiesced. Sync and quiesce again.
+            // settled. Sync and settle them again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
             let started = Instant::now();
             self.step(&mut parts, outcome, |_| Order::Settle(Default::default())).await;

@@ -21,8 +21,8 @@ use crate::Backups;
 use crate::error::PartError;
 use crate::restic::Command;
 
-/// Maximum time that volumes stay quiesced (*settled*) while another node copies or waits for a job. It is short
-/// because no container can start or stop on a quiesced volume.
+/// Maximum time that volumes stay settled (no container can start or stop on them) while another node copies or waits
+/// for a job. It is short because those starts and stops must wait.
 pub(crate) const SETTLED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node's end of the streaming call for a part.

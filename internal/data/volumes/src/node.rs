@@ -64,7 +64,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates an empty scratch volume that is discarded like a staging copy. Waits for any existing one with the same
     /// key.
     fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>>;
-    /// Quiesces open volumes: waits for their jobs, and then prevents containers from starting or stopping on them.
+    /// Settles open volumes: waits for their jobs, and then prevents containers from starting or stopping on them.
     /// Reports what it is waiting for.
     fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>>;
     /// Runs each `pre_backup` command of the running replicas on these volumes once. Returns whether there were any.

@@ -53,8 +53,8 @@ impl Staging {
         Ok(usages.iter().map(|usage| usage.used_bytes).collect())
     }
 
-    /// Brings the copies as nearly up to date as possible while the services are running, and then quiesces the
-    /// volumes.
+    /// Brings the copies as nearly up to date as possible while the services are running, and then settles the
+    /// volumes: waits for their jobs, and prevents containers from starting or stopping on them.
     pub async fn catch_up(&mut self, disk: &dyn Disk, report: Report<'_>) -> Result<Box<dyn Settled>, UserError> {
         let mut catch_ups = 0;
         loop {

@@ -30,6 +30,7 @@ pub struct Summary {
     pub deployment: String,
     pub service: String,
     pub revision: u64,
+    /// Whether the container's configuration matches the active revision.
     pub spec_current: bool,
     pub image: String,
     pub restart_count: u32,
@@ -40,6 +41,7 @@ pub struct Summary {
     pub ports: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
+    /// The last failure and the recent OOM kills.
     #[serde(flatten)]
     pub mishaps: FailureHistory,
     #[serde(skip)]

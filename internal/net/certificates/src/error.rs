@@ -1,7 +1,7 @@
 //! Defines the errors of operator commands and of the per-domain certificate jobs, and maps each to its error code and
 //! details.
 //!
-//! A failed order is not one of these errors. It is stored in the domain's record; see [`crate::acme::failure`].
+//! A failed ACME order is not one of these errors. It is stored in the domain's record; see [`crate::acme::failure`].
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -93,7 +93,7 @@ impl<R: Runtime> Inner<R> {
 
     /// Checks that a request comes from its claimed sender, is addressed to this node, and has this cluster's
     /// incarnation ID, which changes with each restore or recovery. The request must then pass the `Gate`, which blocks
-    /// clones and nodes that were restored from a disk snapshot.
+    /// cloned machines and nodes that were restored from a disk snapshot.
     async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Rejection> {
         let rejected = |code, message| Err(Rejection::new(code, message));
         if request.incarnation != self.incarnation {
@@ -295,8 +295,8 @@ async fn handle_proposals<R: Runtime>(
 }
 
 /// Reserves log space for a leader's entries, so that Raft never encounters a full disk. Without space, the request is
-/// rejected and the leader retries later. Any entry may use the space that is set aside for deletes, because the leader
-/// has already applied that restriction on its own disk.
+/// rejected and the leader retries later. Part of the log's space is normally available only to deletes. Here any entry
+/// may use it, because the leader has already applied that restriction on its own disk.
 async fn reserve_space<R: Runtime>(
     inner: &Inner<R>,
     request: &AppendRequest,

@@ -17,8 +17,8 @@ pub(crate) enum TokenError {
     )]
     ScopedWithHostAccess,
     #[error(
-        "deployment {0} is not a preview but is named like one, so this token would have access to it; delete it \
-         first"
+        "deployment {0} is not a preview but is named like one, so this token would have access to it; delete that \
+         deployment first"
     )]
     NamedLikePreview(DeploymentName),
     #[error("{0} already has a token; revoke it first with `jaco token revoke {0}`, or choose a different name")]

@@ -3,6 +3,10 @@
 //! Data that replaces existing content is first downloaded to a scratch volume. Services therefore keep running during
 //! the download, and a repository failure changes nothing. An empty volume is written directly, and no container starts
 //! on it until it is complete.
+//!
+//! The node that coordinates a restore sends three commands ([`Order`]), and this node acknowledges each with
+//! [`Reached`]. `Fetch` downloads the data, `Hold` stops the services and unpacks the data next to the current content,
+//! and `Replace` commits it.
 
 use std::collections::BTreeMap;
 

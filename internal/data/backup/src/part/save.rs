@@ -1,5 +1,16 @@
 //! Backs up volumes on this node: copies them locally (staging copies), and uploads those copies with restic after the
 //! services have resumed.
+//!
+//! A backup must capture the volumes of all nodes at the same moment, so the node that coordinates it sends one command
+//! ([`Order`]) at a time. This node acknowledges each with [`Reached`], and waits for the next:
+//!
+//! 1. `Save` creates the staging copies while the services run, and then *settles* the volumes: it waits until no job
+//!    (a container that runs to completion) uses them, and then prevents containers from starting or stopping on them.
+//!    Running containers still write to a settled volume.
+//! 2. `CatchUp` syncs the copies and settles the volumes again, and `Settle` only settles them again. The coordinator
+//!    may repeat both, because volumes stay settled for at most [`SETTLED_TIMEOUT`] while this node waits for others.
+//! 3. `Freeze` pauses the containers and copies the last changes.
+//! 4. `Upload` sends the copies to the repository.
 
 use std::time::Duration;
 
@@ -61,8 +72,8 @@ async fn stage_and_upload(
                     disk.settle(&names, &report).await?
                 }
                 (Order::Freeze(freeze), Some(settled)) => return Ok((freeze, settled)),
-                // The volumes are no longer quiesced. Fail, because the other nodes are already freezing their
-                // containers and must not wait for a job on this node.
+                // The volumes are no longer settled, so a job may have started on them. Fail instead of waiting for
+                // that job, because the other nodes are already freezing their containers.
                 (Order::Freeze(_), None) => {
                     return Err(PartError::NeverFreeOfJobs.into());
                 }
@@ -97,7 +108,7 @@ async fn stage_and_upload(
     Ok(Reached { added_bytes: added_bytes(&stdout), frozen_ms, ..Reached::default() })
 }
 
-/// Returns the next command. Also returns `settled`, which keeps the volumes quiesced, unless the wait timed out.
+/// Returns the next command. Also returns `settled`, which keeps the volumes settled, unless the wait timed out.
 async fn wait_settled(
     commands: &mut CommandStream<'_>,
     reached: Reached,

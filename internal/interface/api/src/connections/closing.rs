@@ -1,8 +1,8 @@
 //! Closes connections when their server stops, and when they are idle.
 //!
 //! The HTTP/2 library serves each connection in its own task, which outlives the server and would keep using daemon
-//! components that have been replaced. An idle connection would also hold its permit forever, because HTTP/2 has no
-//! idle timeout.
+//! components that have been replaced. An idle connection would also hold its permit (its slot in the connection
+//! limit) forever, because HTTP/2 has no idle timeout.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) fn closed_by<S>(connection: S, close_token: &CancellationToken) -> Cl
     Closable::new(connection, close_token.child_token())
 }
 
-/// Wraps a connection so that it is aborted when it loses its permit, and closed when it is idle.
+/// Wraps a connection so that it is aborted when it loses its permit to a new connection, and closed when it is idle.
 pub(crate) fn closed_when_idle<S>(connection: S, usage: Arc<ConnectionUsage>) -> Closable<S> {
     let mut next_check = Box::pin(tokio::time::sleep_until(Instant::now()));
     closed_by(connection, &usage.permit().close_token).with_idle_check(move |cx| {

@@ -277,12 +277,12 @@ fn pass_through(
     let Some((first, at)) = missing.first() else { return };
     let names = Vec::from_iter(missing.iter().take(MAX_LISTED_NAMES).map(|(key, _)| quote(key))).join(", ");
     let message = match missing.len() {
-        1 => format!("{names} has no value here or in the project variables, so it is left unset"),
+        1 => format!("{names} has no value here or in the project variables (such as .env), so it is left unset"),
         2..=MAX_LISTED_NAMES => {
-            format!("{names} have no value here or in the project variables, so they are left unset")
+            format!("{names} have no value here or in the project variables (such as .env), so they are left unset")
         }
         count => format!(
-            "{names} and {} more have no value here or in the project variables, so they are left unset",
+            "{names} and {} more have no value here or in the project variables (such as .env), so they are left unset",
             count - MAX_LISTED_NAMES
         ),
     };

@@ -67,7 +67,7 @@ pub struct StagedVolume {
     _volume: Option<OpenVolume>,
 }
 
-/// Keeps volumes quiesced for a freeze: no job is running on them, and no container starts or stops on them until it is
+/// Keeps volumes ready for a freeze: no job is running on them, and no container starts or stops on them until it is
 /// dropped.
 pub struct Settled {
     shared: Arc<Shared>,
