@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/common.proto",
         "jaco/v1/deploy.proto",
         "jaco/v1/error.proto",
+        "jaco/v1/failover.proto",
         "jaco/v1/images.proto",
         "jaco/v1/internal.proto",
         "jaco/v1/monitoring.proto",

@@ -69,7 +69,7 @@ pub(crate) async fn run(config: Config, logging: Logging, inherited: Inherited) 
 async fn run_cycles(process: &mut Process) -> anyhow::Result<()> {
     loop {
         match run_cycle(process).await? {
-            CycleEnd::Stop => return Ok(()),
+            CycleEnd::Stop { .. } => return Ok(()),
             CycleEnd::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
             CycleEnd::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
             CycleEnd::Removed { cluster_id } => leave_cluster(process, &cluster_id).await?,

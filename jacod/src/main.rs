@@ -20,6 +20,7 @@ mod disks;
 mod failed_requests;
 mod fencing;
 mod files;
+mod floating_ips;
 mod images;
 mod ipv6;
 mod listeners;

@@ -22,6 +22,7 @@ pub(crate) const ALERTS: &str = "alerts";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DEMAND: &str = "demand";
 pub(crate) const FAILED_REQUESTS: &str = "failed-requests";
+pub(crate) const FAILOVER: &str = "failover";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
 pub(crate) const SANDBOXES: &str = "sandboxes";
 pub(crate) const SANDBOX_GATEWAY: &str = "sandbox-gateway";
@@ -37,6 +38,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
     &[
         ALERTS,
+        FAILOVER,
         BACKUPS,
         SANDBOXES,
         DEMAND,

@@ -8,11 +8,14 @@ mod frontend;
 mod monitoring;
 mod node;
 
+use std::sync::Arc;
+
 use self::base::Membership;
 use self::node::NodeParts;
 use super::cycle::Cycle;
 use super::parts::Parts;
 use super::process::Process;
+use crate::floating_ips::LocalHost;
 use crate::metrics::CommitLatency;
 use crate::trust::Trust;
 
@@ -32,8 +35,11 @@ pub(super) async fn build(process: &Process) -> anyhow::Result<Cycle> {
     // between the two.
     let sandboxes = membership.as_ref().map(|membership| cluster::sandboxes(&node, membership)).transpose()?;
     let monitoring = monitoring::build(&node, sandboxes.clone(), commits);
+    let host = LocalHost { sockets: Arc::clone(&process.sockets), data_plane: Arc::clone(&node.frontend.data_plane) };
     let cluster = match membership.zip(sandboxes) {
-        Some((membership, sandboxes)) => Some(cluster::build(&node, membership, sandboxes, &monitoring.detector)?),
+        Some((membership, sandboxes)) => {
+            Some(cluster::build(&node, membership, sandboxes, &monitoring.detector, host)?)
+        }
         None => None,
     };
 

@@ -22,7 +22,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Why a cycle ended.
 pub(super) enum CycleEnd {
     /// The daemon received a stop signal.
-    Stop,
+    Stop {
+        /// Whether systemd will start it again immediately.
+        is_restart: bool,
+    },
     /// The node was initialized or joined a cluster.
     Rebuild,
     /// The node was running, and then turned out to be a clone or restored from a snapshot.
@@ -49,14 +52,14 @@ impl Cycle {
         tasks::basic::start(&self.parts, &self.api);
         let opened = async {
             self.open_api().await;
-            std::future::pending::<()>().await;
+            std::future::pending().await
         };
         tokio::select! {
             // If the startup check allows it, the workload tasks start before the API opens.
             biased;
             outcome = self.wait(signals) => outcome,
             end = self.run_workload() => Ok(end),
-            () = opened => Ok(CycleEnd::Stop),
+            outcome = opened => outcome,
         }
     }
 
@@ -130,15 +133,19 @@ impl Cycle {
             }
             fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
+        let is_restart = data_plane::take_restart_marker(config);
+        if let Some(cluster) = self.parts.cluster.as_ref().filter(|_| !is_restart) {
+            cluster.failover.floating_ips.hand_over().await;
+        }
         shutdown::stop_containers(config, &self.parts.workload.runtime).await;
-        Ok(CycleEnd::Stop)
+        Ok(CycleEnd::Stop { is_restart })
     }
 
     /// Stops all components in order, after a cycle that ended with `outcome`. Containers keep running.
     pub(super) async fn stop(self, outcome: &anyhow::Result<CycleEnd>) {
-        let is_last_cycle = matches!(outcome, Ok(CycleEnd::Stop) | Err(_));
+        let is_last_cycle = matches!(outcome, Ok(CycleEnd::Stop { .. }) | Err(_));
         let closes_ports = match outcome {
-            Ok(CycleEnd::Stop) => !data_plane::take_restart_marker(&self.parts.base.config),
+            Ok(CycleEnd::Stop { is_restart }) => !is_restart,
             Ok(CycleEnd::Removed { .. }) => true,
             Ok(CycleEnd::Rebuild | CycleEnd::CheckFailed { .. }) | Err(_) => false,
         };

@@ -12,6 +12,7 @@ use jaco_client::NodeClient;
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{Deployments, Enrollment, Scheduling, SessionTable};
 use jaco_data_plane::DataPlane;
+use jaco_failover::Failover;
 use jaco_image_store::Images;
 use jaco_ingress::RouteFeed;
 use jaco_logs::Logs;
@@ -130,5 +131,6 @@ pub(super) struct ClusterParts {
     pub(super) enrollment: Enrollment,
     pub(super) sandboxes: Sandboxes,
     pub(super) alerts: Alerts,
+    pub(super) failover: Failover,
     pub(super) backups: Backups,
 }

@@ -129,6 +129,8 @@ calls! {
     finish_upgrade = upgrades::FINISH(FinishUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
     /// Returns the latest upgrade of any node.
     get_upgrade = upgrades::GET(GetUpgradeRequest) -> GetUpgradeResponse, Read;
+    /// Lists floating IPs and managed DNS records.
+    failover_list = failover::LIST(ListRequest) -> FailoverStatus, Read;
     /// Lists alert targets, firing alerts and silences.
     alert_list = alerts::LIST(ListRequest) -> AlertList, Read;
     /// Sends a test notification to alert targets.
@@ -171,6 +173,12 @@ changes! {
     alert_remove = alerts::REMOVE(RemoveRequest) -> RemoveResponse;
     /// Creates or ends an alert silence.
     alert_silence = alerts::SILENCE(SilenceAlertsRequest) -> AlertSilence;
+    /// Adds a floating IP.
+    floating_ip_add = failover::ADD_FLOATING_IP(AddFloatingIpRequest) -> FloatingIp;
+    /// Moves a floating IP to another node.
+    floating_ip_move = failover::MOVE_FLOATING_IP(MoveFloatingIpRequest) -> FloatingIp;
+    /// Removes a floating IP.
+    floating_ip_remove = failover::REMOVE_FLOATING_IP(RemoveRequest) -> RemoveResponse;
     /// Stores registry credentials.
     registry_login = registry::LOGIN(LoginRequest) -> RegistryLogin;
     /// Removes registry credentials.

@@ -3,6 +3,8 @@
 //! `jaco doctor` checks these paths and ports even before `jacod` is installed, so it cannot always query the daemon. A
 //! default that only the daemon needs is defined next to its key, in `jacod/src/config/file.rs`.
 
+/// The hooks for floating IPs and managed DNS records.
+pub const HOOKS_DIRECTORY: &str = "/etc/jaco/hooks";
 /// The configuration file path, unless `--config` or `JACO_CONFIG` overrides it.
 pub const CONFIG_FILE: &str = "/etc/jaco/jacod.yaml";
 

@@ -52,8 +52,9 @@ pub use jaco_scheduler::intent::{
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
 pub use jaco_scheduler::{
-    Explanation, accepts_traffic, check_split_database, dns_addresses, move_floating_ip, next_holder, explain, is_pinned_by_data, is_scaled_down, lost_data, node_name,
-    renamed_copy_on, scaling_warnings, shared_data_warnings, unassigned_copy_warning, unmovable_replicas,
+    Explanation, accepts_traffic, check_split_database, dns_addresses, explain, is_pinned_by_data, is_scaled_down,
+    lost_data, move_floating_ip, next_holder, node_name, renamed_copy_on, scaling_warnings, shared_data_warnings,
+    unassigned_copy_warning, unmovable_replicas,
 };
 pub use key_rotation::{DATA_KEY_LOOP, plan_rotation, rotate, rotation_due};
 pub use known_nodes::{

@@ -41,7 +41,8 @@ pub fn assign_floating_ips(view: &View, term: u64, leader: NodeId, sessions: &Se
         |node| node == leader || sessions.unresponsive_for.get(&node).is_some_and(|age| *age < MAX_HEARTBEAT_AGE);
     let assign = |ip: &FloatingIp| {
         let holder = ip.holder.filter(|node| ip.candidates.contains(node) && !has_failed(*node, leader, sessions));
-        let (moved, reason) = match holder.and_then(|node| status(view, node)).filter(|found| !found.is_unresponsive()) {
+        let (moved, reason) = match holder.and_then(|node| status(view, node)).filter(|found| !found.is_unresponsive())
+        {
             None => (ip.failed_over_to(next_holder(view, ip, is_alive)?), "failover"),
             Some(holder) if should_release(view, holder) => {
                 let next = next_holder(view, ip, |node| is_alive(node) && accepts_traffic(view, node))?;

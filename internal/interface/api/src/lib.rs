@@ -25,6 +25,7 @@ mod dashboard;
 mod deploy;
 mod diff;
 mod exec;
+mod failover;
 mod images;
 mod keys;
 mod limits;
@@ -116,6 +117,8 @@ pub struct Parts {
     pub backups: Option<jaco_backup::Backups>,
     /// Manages alerts. `None` until the node belongs to a cluster.
     pub alerts: Option<jaco_alerts::Alerts>,
+    /// Manages floating IPs and DNS records. `None` until the node belongs to a cluster.
+    pub failover: Option<jaco_failover::Failover>,
     /// Manages sandboxes. `None` until the node belongs to a cluster.
     pub sandboxes: Option<jaco_sandboxes::Sandboxes>,
     /// This daemon's control loops, log level and metrics.
@@ -163,6 +166,10 @@ impl Parts {
 
     fn alerts(&self) -> Result<&jaco_alerts::Alerts, UserError> {
         self.alerts.as_ref().ok_or_else(uninitialized)
+    }
+
+    fn failover(&self) -> Result<&jaco_failover::Failover, UserError> {
+        self.failover.as_ref().ok_or_else(uninitialized)
     }
 
     fn sandboxes(&self) -> Result<&jaco_sandboxes::Sandboxes, UserError> {

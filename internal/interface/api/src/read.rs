@@ -128,6 +128,8 @@ impl Api {
             certificates,
             routes,
             backups: self.backup_status(&view, filter.deployment, caller),
+            failover: (filter.deployment.is_none() && !caller.deployments.is_limited())
+                .then(|| jaco_failover::status(&view)),
             stale_ms: stale_ms(&*self.parts().consensus),
         })
     }

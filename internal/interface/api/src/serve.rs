@@ -15,6 +15,7 @@ use jaco_proto::v1::builds_server::BuildsServer;
 use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
+use jaco_proto::v1::failover_server::FailoverServer;
 use jaco_proto::v1::images_server::ImagesServer;
 use jaco_proto::v1::monitoring_server::MonitoringServer;
 use jaco_proto::v1::networks_server::NetworksServer;
@@ -126,6 +127,7 @@ pub(crate) fn services(api: &Api) -> Routes {
         .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(MonitoringServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(AlertsServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(FailoverServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(SandboxesServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(max_bytes))

@@ -166,6 +166,8 @@ fn affects_status(event: &Event, deployment: &str) -> bool {
                     | Kind::ManagedCertificate
                     | Kind::CustomCertificate
                     | Kind::AcmeSettings
+                    | Kind::FloatingIp
+                    | Kind::DnsName
             )
         ) || records
             .filter_map(|record| record.entity.as_ref().and_then(Entity::deployment))

@@ -94,6 +94,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         images: None,
         backups: None,
         alerts: None,
+        failover: None,
         sandboxes: Some(sandboxes::without_containers(store)),
     }
 }

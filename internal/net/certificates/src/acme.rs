@@ -18,7 +18,6 @@ use https::Https;
 mod challenge;
 pub(crate) mod diagnosis;
 pub(crate) mod failure;
-pub(crate) mod hook;
 mod https;
 mod order;
 

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use jaco_controlplane::Encryption;
+use jaco_failover::Hook;
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_types::{AcmeSettings, Domain, Node, NodeId, NodeStatus};
 
-use crate::acme::hook::DnsHook;
 use crate::plan::Staging;
 
 /// The issuer's interface to the other nodes and to DNS.
@@ -41,8 +41,8 @@ pub struct Issuer {
     pub network: Arc<dyn IssuerNetwork>,
     /// The settings from this node's configuration file. They become the cluster settings if none are stored yet.
     pub initial_settings: AcmeSettings,
-    /// Creates the DNS-01 records.
-    pub dns_hook: Option<DnsHook>,
+    /// `acme_dns_hook`, which creates and removes DNS-01 records when run with `present|cleanup <name> <value>`.
+    pub dns_hook: Option<Hook>,
     /// The staging CA on which new domains are tested first.
     pub staging: Staging,
     /// The proxies for requests to the CA.

@@ -28,7 +28,7 @@
 //!    key.
 //! 3. *Challenged.* The job stores the HTTP-01 challenge response and waits until all reachable nodes serve it, because
 //!    the CA may query any of them. It then requests validation. A wildcard is validated through DNS instead, with the
-//!    [`DnsHook`] or a DNS-PERSIST-01 record.
+//!    `acme_dns_hook` or a DNS-PERSIST-01 record.
 //! 4. *Issued.* The job finalizes the order and verifies the certificate's key and name. A single write stores the
 //!    certificate and removes the order.
 //! 5. *Failed.* The job stores the reason and the time of the next attempt. The current certificate remains in use.
@@ -98,7 +98,6 @@ mod settings;
 mod status;
 mod work;
 
-pub use acme::hook::DnsHook;
 pub use change::Change;
 pub use dashboard_site::{dashboard_settings, delete_logins};
 pub use issuer::{Issuer, IssuerNetwork, nodes_to_confirm};

@@ -71,7 +71,9 @@ pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<Clien
     let mut recorder = RequestRecorder::begin(&client, line);
     let mut response = route(exchange, origin, request, &mut recorder).await.unwrap_or_else(Rejection::response);
     recorder.status = response.status().as_u16();
-    if client.worker.ends_keep_alive() && version < Version::HTTP_2 && response.status() != StatusCode::SWITCHING_PROTOCOLS
+    if client.worker.ends_keep_alive()
+        && version < Version::HTTP_2
+        && response.status() != StatusCode::SWITCHING_PROTOCOLS
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }

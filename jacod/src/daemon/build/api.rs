@@ -31,6 +31,7 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
         enrollment: cluster.map(|cluster| cluster.enrollment.clone()),
         backups: cluster.map(|cluster| cluster.backups.clone()),
         alerts: cluster.map(|cluster| cluster.alerts.clone()),
+        failover: cluster.map(|cluster| cluster.failover.clone()),
         sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
         // The blob and image stores always exist, but the API exposes them only in a cluster.
         blobs: cluster.is_some().then(|| Arc::clone(&data.blobs)),

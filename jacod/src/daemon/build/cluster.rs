@@ -7,6 +7,7 @@ use std::sync::Arc;
 use jaco_alerts::{Alerts, NetworkNotifier};
 use jaco_backup::{Backups, ResticBinary};
 use jaco_controlplane::{Encryption, Enrollment};
+use jaco_failover::Failover;
 use jaco_problems::ProblemDetector;
 use jaco_sandboxes::Sandboxes;
 
@@ -14,6 +15,7 @@ use super::base::Membership;
 use super::node::NodeParts;
 use crate::backups::{HelperContainers, LocalFiles};
 use crate::daemon::parts::ClusterParts;
+use crate::floating_ips::LocalHost;
 use crate::runtime::StoredSpecs;
 use crate::sandboxes::machine::LocalMachine;
 
@@ -42,6 +44,7 @@ pub(super) fn build(
     membership: Membership,
     sandboxes: Sandboxes,
     detector: &Arc<ProblemDetector>,
+    host: LocalHost,
 ) -> io::Result<ClusterParts> {
     let Membership { trust, node_client, encryption } = membership;
     let base = &node.base;
@@ -55,8 +58,14 @@ pub(super) fn build(
         detector: Arc::clone(detector),
         notifier: Arc::new(NetworkNotifier(base.proxies.clone())),
     });
+    let failover = Failover::new(jaco_failover::Parts {
+        node: base.node,
+        store: Arc::clone(&base.store),
+        host: Arc::new(host),
+        hooks: jaco_defaults::HOOKS_DIRECTORY.into(),
+    });
     let backups = backups(node, encryption)?;
-    Ok(ClusterParts { trust, node_client, enrollment, sandboxes, alerts, backups })
+    Ok(ClusterParts { trust, node_client, enrollment, sandboxes, alerts, failover, backups })
 }
 
 fn backups(node: &NodeParts, encryption: Encryption) -> io::Result<Backups> {

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_certificates::{DnsHook, Issuer, Staging};
+use jaco_certificates::{Issuer, Staging};
 use jaco_controlplane::{LeaderLoops, spawn_upgrade_loop};
+use jaco_failover::Hook;
 use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
 use crate::certificates::IssuerEnvironment;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
-use crate::stop_order::{ALERTS, AUTHORITY, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
+use crate::stop_order::{ALERTS, AUTHORITY, FAILOVER, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
 use crate::{allocator, backups, builds, failed_requests, files, images, previews, sandboxes, stored_logs};
 
 /// The interval of a full scheduler pass, even if no change triggers one.
@@ -63,6 +64,7 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     previews::spawn(supervisor, store, clock, &workload.volumes);
     spawn_usage_history(parts);
     spawn_alerts(base, cluster);
+    spawn_failover(base, cluster);
     backups::spawn(supervisor, &cluster.backups);
     sandboxes::spawn(supervisor, &cluster.sandboxes);
     let raft = Arc::new(base.replicated_store.clone());
@@ -157,7 +159,7 @@ fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
         clock: Arc::clone(&base.clock),
         network: Arc::new(environment),
         initial_settings: base.config.acme.clone(),
-        dns_hook: base.config.acme_dns_hook.clone().map(DnsHook),
+        dns_hook: base.config.acme_dns_hook.clone().map(Hook),
         staging: Staging::default(),
         proxies: base.proxies.clone(),
     };
@@ -196,6 +198,17 @@ fn spawn_alerts(base: &Base, cluster: &ClusterParts) {
         let alerts = alerts.clone();
         async move {
             context.shutdown.run_until_cancelled(Box::pin(alerts.run())).await;
+            Ok::<(), String>(())
+        }
+    });
+}
+
+fn spawn_failover(base: &Base, cluster: &ClusterParts) {
+    let failover = cluster.failover.clone();
+    base.supervisor.spawn_service(FAILOVER, OnExit::Restart(Backoff::default()), move |context| {
+        let failover = failover.clone();
+        async move {
+            context.shutdown.run_until_cancelled(Box::pin(failover.run())).await;
             Ok::<(), String>(())
         }
     });

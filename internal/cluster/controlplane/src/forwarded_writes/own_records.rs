@@ -4,8 +4,8 @@
 
 use jaco_state::View;
 use jaco_types::{
-    AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, FloatingIp, Kind, LatePin, MeshPeer, Node, NodeId, NodeMark,
-    Preview, PushedImage, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
+    AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, FloatingIp, Kind, LatePin, MeshPeer, Node,
+    NodeId, NodeMark, Preview, PushedImage, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
 };
 
 use super::Change;

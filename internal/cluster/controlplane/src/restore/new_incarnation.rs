@@ -11,9 +11,9 @@ use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transact
 use jaco_types::secret::SecretText;
 use jaco_types::{
     Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, CopyState, DataKey, DataOwner,
-    DeploymentRevision, DnsName, ExclusiveSlot, FloatingIp, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability,
-    NodeState, NodeStatus, OwnedData, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState,
-    Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
+    DeploymentRevision, DnsName, ExclusiveSlot, FloatingIp, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation,
+    NodeSchedulability, NodeState, NodeStatus, OwnedData, RecoveryRecipient, ReplicaDesired, ReplicaObserved,
+    ReplicaRole, ReplicaState, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
 use crate::encryption::Encryption;

@@ -1,12 +1,17 @@
 //! Proves domain control to the CA with HTTP-01, or for wildcards with DNS-01 or DNS-PERSIST-01.
 
+use std::time::Duration;
+
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAuthorization, Order, OrderStatus};
+use jaco_failover::Hook;
 use jaco_types::{FailureClass, ManagedCertificate};
 
 use super::failure::{Failure, OrderError};
-use super::hook::DnsHook;
 use super::order::POLLING;
 use super::{AccountSession, diagnosis};
+
+/// The hook returns only once its record is visible, which takes minutes with some providers.
+const HOOK_TIMEOUT: Duration = Duration::from_mins(5);
 
 impl AccountSession<'_> {
     /// Returns when the order is ready to be finalized.
@@ -63,17 +68,17 @@ impl AccountSession<'_> {
     }
 }
 
-async fn validate_dns01(order: &mut Order, base: &str, hook: &DnsHook) -> Result<(), Failure> {
+async fn validate_dns01(order: &mut Order, base: &str, hook: &Hook) -> Result<(), Failure> {
     let name = format!("_acme-challenge.{base}.");
     let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
-    let result = match hook.run("present", &name, &value).await {
+    let result = match hook.run(&["present", &name, &value], HOOK_TIMEOUT).await {
         Ok(()) => request_validation(order, ChallengeType::Dns01).await,
         Err(error) => Err(Failure::new(
             FailureClass::DnsSetup,
             &format!("acme_dns_hook failed: {error}; see its output in the leader's journal"),
         )),
     };
-    if let Err(error) = hook.run("cleanup", &name, &value).await {
+    if let Err(error) = hook.run(&["cleanup", &name, &value], HOOK_TIMEOUT).await {
         tracing::warn!(name, %error, "acme_dns_hook failed to remove its DNS record");
     }
     result

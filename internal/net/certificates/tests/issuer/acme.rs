@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use jaco_certificates::{Change, DnsHook, Staging};
+use jaco_certificates::{Change, Staging};
+use jaco_failover::Hook;
 use jaco_identity::{SystemWallClock, WallClock};
 use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transaction, Write};
 use jaco_testkit::{AsStore, StoreWrapper, has_executables};
@@ -200,7 +201,7 @@ async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
     let set = format!(r#"curl -fs -d "{{\"host\": \"$2\", \"value\": \"$3\"}}" {}/set-txt"#, pebble.dns_management);
     std::fs::write(&hook, format!("#!/bin/sh\necho $1 $(grep CapPrm /proc/self/status) >>$0.log\n{set}\n")).unwrap();
     std::fs::set_permissions(&hook, PermissionsExt::from_mode(0o755)).unwrap();
-    leader.lead("", |issuer| issuer.dns_hook = Some(DnsHook(hook.clone()))).await;
+    leader.lead("", |issuer| issuer.dns_hook = Some(Hook(hook.clone()))).await;
     leader.clock.advance(Duration::from_mins(15));
     leader.issued(WILDCARD, "").await;
     assert_eq!(

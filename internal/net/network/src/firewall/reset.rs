@@ -30,7 +30,10 @@ fn connections(is_selected: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connec
     let sockets = tcp_sockets::list()?.into_iter();
     let open = sockets.filter(|socket| [State::Established, State::HalfClosed].contains(&socket.state));
     let ends = open.filter_map(|socket| {
-        Some(Connection { local: SocketAddrV4::new(tcp_sockets::as_ipv4(socket.local_ip)?, socket.port), remote: socket.remote? })
+        Some(Connection {
+            local: SocketAddrV4::new(tcp_sockets::as_ipv4(socket.local_ip)?, socket.port),
+            remote: socket.remote?,
+        })
     });
     Ok(ends.filter(|connection| is_selected(connection.remote.ip())).collect())
 }

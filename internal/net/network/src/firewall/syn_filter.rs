@@ -32,7 +32,8 @@ impl SynFilter {
             // The encoder's first attribute names the main table.
             message(request, flags, std::iter::once(name.clone()).chain(attributes.into_iter().skip(1)).collect())
         };
-        let mut messages = vec![message(libc::NFT_MSG_NEWTABLE, CREATE, vec![name.clone(), big_endian(TABLE_FLAGS, OWNER)])];
+        let mut messages =
+            vec![message(libc::NFT_MSG_NEWTABLE, CREATE, vec![name.clone(), big_endian(TABLE_FLAGS, OWNER)])];
         messages.extend(encode::chains(&table).map(|chain| in_table(libc::NFT_MSG_NEWCHAIN, CREATE, chain)));
         messages.extend(encode::rules(&table).map(|rule| in_table(libc::NFT_MSG_NEWRULE, CREATE | APPEND, rule)));
         let socket = Socket::netfilter()?;

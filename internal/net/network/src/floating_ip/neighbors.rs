@@ -78,7 +78,9 @@ impl Neighbors {
         while let Some(left) = deadline.checked_duration_since(Instant::now()).filter(|left| left.as_millis() > 0) {
             self.socket.set_read_timeout(Some(left))?;
             let length = match (&self.socket).read(&mut packet) {
-                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => continue,
+                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
+                    continue;
+                }
                 read => read?,
             };
             if let Some(mac) = packet.get(..length).and_then(|packet| owner(packet, self.address)).filter(&is_other) {

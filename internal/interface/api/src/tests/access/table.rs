@@ -62,6 +62,10 @@ Deploy/PurgeLogs        yes    -      -        yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
+Failover/AddFloatingIp  yes    -      -        yes   -    -        -
+Failover/List           yes    yes    yes      yes   -    -        yes
+Failover/MoveFloatingIp yes    -      -        yes   -    -        -
+Failover/RemoveFloatingIp yes    -      -        yes   -    -        -
 Images/Export           yes    -      -        yes   -    -        -
 Images/List             yes    yes    yes      yes   -    -        yes
 Images/Prune            yes    -      -        yes   -    -        -

@@ -1,0 +1,50 @@
+//! Serves `Failover`: manages floating IPs and DNS records.
+
+use jaco_failover::Caller;
+use jaco_proto::v1;
+use jaco_proto::v1::failover_server::Failover;
+use jaco_types::UserError;
+use tonic::Request;
+
+use crate::Api;
+use crate::caller::identity;
+use crate::request_id::request_id;
+use crate::response_stream::{RpcResult, respond};
+
+fn caller(identity: &str, id: Option<v1::RequestId>) -> Result<Caller<'_>, UserError> {
+    Ok(Caller { identity, request: request_id(id)? })
+}
+
+#[tonic::async_trait]
+impl Failover for Api {
+    async fn list(&self, _: Request<v1::ListRequest>) -> RpcResult<v1::FailoverStatus> {
+        respond(async { Ok(jaco_failover::status(&self.view()?)) }).await
+    }
+
+    async fn add_floating_ip(&self, request: Request<v1::AddFloatingIpRequest>) -> RpcResult<v1::FloatingIp> {
+        let (identity, mut request) = (identity(&request)?, request.into_inner());
+        respond(async {
+            let caller = caller(&identity, request.request_id.take())?;
+            self.parts().failover()?.floating_ips.add(request, caller).await
+        })
+        .await
+    }
+
+    async fn move_floating_ip(&self, request: Request<v1::MoveFloatingIpRequest>) -> RpcResult<v1::FloatingIp> {
+        let identity = identity(&request)?;
+        let v1::MoveFloatingIpRequest { address, hostname, request_id } = request.into_inner();
+        respond(async {
+            self.parts().failover()?.floating_ips.move_to(&address, &hostname, caller(&identity, request_id)?).await
+        })
+        .await
+    }
+
+    async fn remove_floating_ip(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
+        let (identity, v1::RemoveRequest { name, request_id }) = (identity(&request)?, request.into_inner());
+        respond(async {
+            self.parts().failover()?.floating_ips.remove(&name, caller(&identity, request_id)?).await?;
+            Ok(v1::RemoveResponse { name, removed: true })
+        })
+        .await
+    }
+}

@@ -1,0 +1,56 @@
+//! Defines the errors of the failover commands, and converts them to user errors.
+
+use std::net::IpAddr;
+
+use jaco_types::{ErrorCode, UserError};
+
+/// Why a command was rejected. No message includes a credential.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FailoverError {
+    #[error("a node runs a version that does not support this command; upgrade all nodes first")]
+    OlderNode,
+    #[error("a cluster can have at most {limit} {what}; remove one first")]
+    TooMany { what: &'static str, limit: usize },
+    #[error(
+        "a hook is specified by its file name, without a directory; it may contain letters, digits, `_`, `.` and `-`"
+    )]
+    InvalidHookName,
+    #[error("{0}; nothing was changed")]
+    Provider(String),
+    #[error("{0:?} is not an IP address; specify one such as 192.0.2.10 or 2001:db8::10, without a prefix length")]
+    InvalidAddress(String),
+    #[error("{address} cannot be a floating IP: {reason}")]
+    UnusableAddress { address: IpAddr, reason: String },
+    #[error("{address} is in use by the machine with MAC address {mac}; release it there, or choose another address")]
+    AddressInUse { address: IpAddr, mac: String },
+    #[error("floating IP {0} already exists with other options; run `jaco floating-ip remove {0}` first")]
+    AddressExists(IpAddr),
+    #[error("floating IP {0} not found; `jaco floating-ip list` shows the addresses")]
+    NoSuchAddress(IpAddr),
+    #[error(
+        "cannot move {address} to {target}: it must be a ready node that is not drained and that `jaco floating-ip \
+         list` shows as a candidate"
+    )]
+    CannotMove { address: IpAddr, target: String },
+    #[error("cannot inspect this node's network interfaces")]
+    Interfaces(#[from] std::io::Error),
+}
+
+impl From<FailoverError> for UserError {
+    fn from(error: FailoverError) -> Self {
+        let text = error.to_string();
+        let with_code = |code| UserError::new(code, text.as_str());
+        match error {
+            FailoverError::OlderNode => with_code(ErrorCode::VersionIncompatible),
+            FailoverError::TooMany { limit, .. } => with_code(ErrorCode::RequestTooLarge).with("limit", limit),
+            FailoverError::Provider(_) => with_code(ErrorCode::ProviderFailed),
+            FailoverError::InvalidHookName
+            | FailoverError::InvalidAddress(_)
+            | FailoverError::UnusableAddress { .. } => with_code(ErrorCode::ValidationFailed),
+            FailoverError::AddressInUse { .. } | FailoverError::AddressExists(_) => with_code(ErrorCode::NameConflict),
+            FailoverError::NoSuchAddress(_) => with_code(ErrorCode::FloatingIpNotFound),
+            FailoverError::CannotMove { .. } => with_code(ErrorCode::Conflict),
+            FailoverError::Interfaces(cause) => UserError::internal(text, cause),
+        }
+    }
+}
