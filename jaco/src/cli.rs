@@ -16,8 +16,8 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     alert, apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec,
-    explain, get, history, image, job, logs, network, node, port_forward, ps, push, registry, restore, rollback,
-    rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
+    explain, floating_ip, get, history, image, job, logs, network, node, port_forward, ps, push, registry, restore,
+    rollback, rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
 };
 use crate::global::Global;
 use crate::name_completion;
@@ -45,6 +45,9 @@ pub enum Command {
     /// Manage automatic, internal and custom TLS certificates.
     #[command(subcommand, alias = "cert")]
     Certificate(certificate::Command),
+    /// Manage addresses that move to a healthy node.
+    #[command(subcommand, alias = "floating-ips")]
+    FloatingIp(floating_ip::Command),
     /// Manage networks, subnets and addresses.
     #[command(subcommand)]
     Network(network::Command),

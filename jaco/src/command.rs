@@ -16,6 +16,7 @@ pub mod doctor;
 pub mod events;
 pub mod exec;
 pub mod explain;
+pub mod floating_ip;
 pub mod get;
 pub mod history;
 pub mod image;
@@ -82,6 +83,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Node(command) => node::run(command, invocation).await,
         Command::Network(command) => network::run(command, invocation).await,
         Command::Certificate(command) => certificate::run(command, invocation).await,
+        Command::FloatingIp(command) => floating_ip::run(command, invocation).await,
         Command::Explain(command) => explain::run(command, invocation).await,
         Command::Rollout(command) => rollout::run(command, invocation).await,
         Command::Job(command) => job::run(command, invocation).await,

@@ -24,6 +24,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "node",
             "token",
             "certificate",
+            "floating-ip",
             "registry",
             "backup",
             "restore",

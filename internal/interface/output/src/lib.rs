@@ -20,6 +20,7 @@ pub mod deployment;
 pub mod event;
 pub mod explain;
 pub mod facts;
+pub mod failover;
 mod failure_history;
 pub mod history;
 pub mod image;

@@ -9,7 +9,7 @@ use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, screen_row};
 use super::repository_status::RepositoryStatus;
 use super::rollout::Rollouts;
-use super::{certificate, deployment, explain, replica, route, upper};
+use super::{certificate, deployment, explain, failover, replica, route, upper};
 use crate::printable::Printable;
 use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
@@ -23,6 +23,8 @@ pub struct Status {
     pub routes: Vec<route::Route>,
     #[serde(skip_serializing_if = "certificate::List::is_empty")]
     pub certs: certificate::List,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub floating_ips: Vec<failover::FloatingIp>,
     #[serde(flatten)]
     pub rollouts: Rollouts,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,11 +48,13 @@ impl TryFrom<v1::StatusResponse> for Status {
         let replicas = wire.replicas.into_iter().map(TryFrom::try_from);
         let mut replicas = replicas.collect::<Result<Vec<replica::Summary>, _>>()?;
         replicas.sort_by(|a, b| natural(&a.id, &b.id));
+        let failover = wire.failover.unwrap_or_default();
         Ok(Status {
             deployments,
             replicas,
             routes: wire.routes.into_iter().map(From::from).collect(),
             certs: wire.certificates.into(),
+            floating_ips: failover.floating_ips.into_iter().map(From::from).collect(),
             rollouts: wire.rollouts.into(),
             backups: wire.backups.map(Into::into),
             problems: wire.problems.into_iter().map(Into::into).collect(),
@@ -70,6 +74,7 @@ impl Status {
         status.replicas.retain(|row| matches_any(&[&row.id, row.state.as_str(), &row.host, &row.image]));
         status.routes.retain(|row| matches_any(&[&row.domain, &row.path, &row.deployment, &row.service]));
         status.certs.0.retain(|row| matches_any(&[&row.domain, &row.last_result]));
+        status.floating_ips.retain(|row| matches_any(&[&row.address, &row.state]));
         status.problems.retain(|row| matches_any(&[&row.kind, &row.subject]));
         status
     }
@@ -101,6 +106,16 @@ impl Status {
 
     fn backups(&self, screen: Option<&Screen>, now_ms: u64) -> Option<String> {
         self.backups.as_ref().map(|backups| backups.volumes(screen, now_ms)).filter(|text| !text.is_empty())
+    }
+
+    /// Returns the sections that show where clients are sent.
+    fn failover(&self, screen: Option<&Screen>) -> impl Iterator<Item = String> {
+        let tables = [(!self.floating_ips.is_empty())
+            .then(|| ("Floating IPs:", failover::floating_ip_table(&self.floating_ips, screen)))];
+        tables.into_iter().flatten().map(move |(heading, table)| match screen {
+            Some(screen) => format!("{}\n{table}", screen.paint(Tone::Heading, heading)),
+            None => format!("{heading}\n{table}"),
+        })
     }
 
     fn autoscaling(&self, screen: Option<&Screen>) -> Option<String> {
@@ -180,8 +195,10 @@ impl Printable for Status {
         let problems = if problems.is_empty() { problems } else { format!("\nProblems:\n{problems}") };
         let autoscaling = self.autoscaling(None).map(|text| format!("\nAutoscaling:\n{text}")).unwrap_or_default();
         let previews = self.previews(None).map(|text| format!("\nPreviews:\n{text}")).unwrap_or_default();
+        let failover = String::from_iter(self.failover(None).map(|section| format!("\n{section}")));
+        let optional = [certs, failover, rollouts, backups, autoscaling, previews, problems].concat();
         format!(
-            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}{backups}{autoscaling}{previews}{problems}",
+            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{optional}",
             deployments.render(),
             replicas.render(),
             self.routes().render()
@@ -217,7 +234,8 @@ impl Status {
 
     fn sections(&self, screen: &Screen) -> String {
         if self.is_empty() {
-            return screen.wrap("Nothing is deployed yet. To deploy: jaco apply compose.yml\n");
+            let hint = screen.wrap("Nothing is deployed yet. To deploy: jaco apply compose.yml\n");
+            return join_sections([hint].into_iter().chain(self.failover(Some(screen))));
         }
         let mut deployments = Table::new(&["DEPLOYMENT", "STATUS", "READY", "REVISION"]);
         for row in self.deployments_by_urgency() {
@@ -258,6 +276,6 @@ impl Status {
                 .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Backups:")))
                 .unwrap_or_default(),
         ];
-        join_sections(sections)
+        join_sections(sections.into_iter().chain(self.failover(Some(screen))))
     }
 }

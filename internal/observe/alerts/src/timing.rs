@@ -24,7 +24,8 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::RolloutFailed
         | Kind::JobFailed
         | Kind::MemoryKill
-        | Kind::RouteErrors => 30,
+        | Kind::RouteErrors
+        | Kind::FloatingIp => 30,
         // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
@@ -56,6 +57,7 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::Backup
             | Kind::LogExport
             | Kind::SandboxTemplate
+            | Kind::FloatingIp
             | Kind::AlertTarget,
         )
         | None => 60,

@@ -17,6 +17,7 @@ mod certificates;
 mod deployments;
 mod detector;
 mod disks;
+mod failover;
 mod node_health;
 mod nodes;
 mod problem;
@@ -77,6 +78,7 @@ pub fn find(view: &View, inputs: &DetectionInputs, selection: Selection<'_>) -> 
     problems.extend(backups::find(view, inputs.now_ms, selection.is_scoped, &problems));
     if !selection.is_scoped {
         problems.extend(alert_targets::find(view));
+        problems.extend(failover::find(view));
     }
     if selection.deployment.is_some() {
         let is_in_selection =

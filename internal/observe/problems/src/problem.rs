@@ -52,6 +52,8 @@ kinds! {
     ReplicasMissing = "replicas_missing",
     /// No node can start sandboxes from a template.
     SandboxTemplate = "sandbox_template",
+    /// A floating IP is on no node, or cannot fail over.
+    FloatingIp = "floating_ip",
     /// A route is returning 5xx responses.
     RouteErrors = "route_errors",
     /// A domain has no certificate, or its certificate is not being renewed.

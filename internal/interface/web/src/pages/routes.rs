@@ -1,4 +1,4 @@
-//! Shows the routes and their certificates.
+//! Shows the routes, their certificates, and the addresses through which clients reach them.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -15,7 +15,10 @@ const EXAMPLE: &str = "routes:\n  - {domain: shop.example.com, service: web, por
 
 pub(super) async fn load(context: &RequestContext, status: &v1::StatusResponse) -> Result<Markup, UserError> {
     let response = context.client.certificate_list(v1::ListCertificatesRequest::default(), deadline()).await?;
-    Ok(render(&context.user, &status.routes, &response.certificates))
+    Ok(html! {
+        (render(&context.user, &status.routes, &response.certificates))
+        @if let Some(status) = &status.failover { (failover(status)) }
+    })
 }
 
 fn render(user: &UserContext, routes: &[v1::Route], certificate_list: &[v1::Certificate]) -> Markup {
@@ -96,5 +99,24 @@ fn certificates(certificate_list: &[v1::Certificate], now_ms: u64) -> Markup {
     html! {
         (table(["Domain", "State", "Issuer", "Expires"], certificate_list.iter().take(MAX_ROWS).map(row)))
         (truncation_notice(certificate_list.len(), MAX_ROWS, "jaco certificate list"))
+    }
+}
+
+fn failover(status: &v1::FailoverStatus) -> Markup {
+    let note = |failure: &str| (!failure.is_empty()).then(|| formatted_message(failure));
+    let badge = |word: &str| match word {
+        "active" => state(Tone::Good, word),
+        "moving" => state(Tone::Busy, word),
+        "paused" => state(Tone::Off, word),
+        _ => state(Tone::Bad, word),
+    };
+    let floating_ip = |ip: &v1::FloatingIp| Row {
+        cells: [text(&ip.address), badge(&ip.state), text(&ip.hostname), text(&ip.candidates.join(", "))],
+        note: note(&ip.failure),
+    };
+    html! {
+        @if !status.floating_ips.is_empty() {
+            (section("Floating IPs", &table(["Address", "State", "Node", "Candidates"], status.floating_ips.iter().map(floating_ip))))
+        }
     }
 }

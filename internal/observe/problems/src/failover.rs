@@ -1,0 +1,37 @@
+//! Detects floating IPs that do not lead clients to a healthy node. Does no I/O.
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::Node;
+
+use crate::problem::{Kind, Problem};
+
+pub(crate) fn find(view: &View) -> Vec<Problem> {
+    let status = jaco_failover::status(view);
+    status.floating_ips.iter().filter_map(|ip| floating_ip(ip, view.count::<Node>())).collect()
+}
+
+fn floating_ip(ip: &v1::FloatingIp, nodes: usize) -> Option<Problem> {
+    let v1::FloatingIp { address, hostname, failure, .. } = ip;
+    let needs = match ip.hook.as_str() {
+        "" => "a running interface on the address's network".to_owned(),
+        hook => format!("the hook {hook}, with valid credentials"),
+    };
+    let mut advice = format!("each node needs {needs}; `jaco floating-ip list` shows the nodes that qualify");
+    let what = match ip.state.as_str() {
+        "paused" => {
+            advice = "if the original cluster no longer uses it, run `jaco floating-ip add` for it again".to_owned();
+            "is paused, because the cluster was restored from a backup".to_owned()
+        }
+        "unassigned" => "is not on any responding node".to_owned(),
+        "moving" => format!("is moving to {hostname}"),
+        _ if !failure.is_empty() => format!("failed on {hostname}: {failure}"),
+        _ if nodes > 1 && ip.candidates.len() < 2 => format!("cannot fail over: only {hostname} can hold it"),
+        _ => return None,
+    };
+    Some(Problem {
+        is_critical: matches!(ip.state.as_str(), "unassigned" | "failed"),
+        is_expected: ip.state == "moving",
+        ..Problem::new(Kind::FloatingIp, address, &format!("floating IP {address} {what}"), &advice)
+    })
+}
