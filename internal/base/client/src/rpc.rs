@@ -179,6 +179,14 @@ changes! {
     floating_ip_move = failover::MOVE_FLOATING_IP(MoveFloatingIpRequest) -> FloatingIp;
     /// Removes a floating IP.
     floating_ip_remove = failover::REMOVE_FLOATING_IP(RemoveRequest) -> RemoveResponse;
+    /// Stores the credentials for a DNS zone.
+    dns_login = failover::LOGIN_DNS(DnsLoginRequest) -> DnsZone;
+    /// Removes the credentials for a DNS zone.
+    dns_logout = failover::LOGOUT_DNS(RemoveRequest) -> RemoveResponse;
+    /// Starts managing the address records of a DNS name.
+    dns_add = failover::ADD_DNS_NAME(AddDnsNameRequest) -> DnsName;
+    /// Stops managing a DNS name.
+    dns_remove = failover::REMOVE_DNS_NAME(RemoveRequest) -> RemoveResponse;
     /// Stores registry credentials.
     registry_login = registry::LOGIN(LoginRequest) -> RegistryLogin;
     /// Removes registry credentials.

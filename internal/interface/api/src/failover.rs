@@ -47,4 +47,37 @@ impl Failover for Api {
         })
         .await
     }
+
+    async fn login_dns(&self, request: Request<v1::DnsLoginRequest>) -> RpcResult<v1::DnsZone> {
+        let (identity, mut request) = (identity(&request)?, request.into_inner());
+        respond(async {
+            let caller = caller(&identity, request.request_id.take())?;
+            Box::pin(self.parts().failover()?.dns.login(&request, caller)).await
+        })
+        .await
+    }
+
+    async fn logout_dns(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
+        let (identity, v1::RemoveRequest { name, request_id }) = (identity(&request)?, request.into_inner());
+        respond(async {
+            self.parts().failover()?.dns.logout(&name, caller(&identity, request_id)?).await?;
+            Ok(v1::RemoveResponse { name, removed: true })
+        })
+        .await
+    }
+
+    async fn add_dns_name(&self, request: Request<v1::AddDnsNameRequest>) -> RpcResult<v1::DnsName> {
+        let (identity, v1::AddDnsNameRequest { name, ttl, request_id }) = (identity(&request)?, request.into_inner());
+        respond(async { Box::pin(self.parts().failover()?.dns.add(&name, ttl, caller(&identity, request_id)?)).await })
+            .await
+    }
+
+    async fn remove_dns_name(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::RemoveResponse> {
+        let (identity, v1::RemoveRequest { name, request_id }) = (identity(&request)?, request.into_inner());
+        respond(async {
+            self.parts().failover()?.dns.remove(&name, caller(&identity, request_id)?).await?;
+            Ok(v1::RemoveResponse { name, removed: true })
+        })
+        .await
+    }
 }

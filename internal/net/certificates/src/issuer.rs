@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use jaco_controlplane::Encryption;
-use jaco_failover::Hook;
+use jaco_failover::{Dns, Hook};
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_types::{AcmeSettings, Domain, Node, NodeId, NodeStatus};
 
@@ -43,6 +43,8 @@ pub struct Issuer {
     pub initial_settings: AcmeSettings,
     /// `acme_dns_hook`, which creates and removes DNS-01 records when run with `present|cleanup <name> <value>`.
     pub dns_hook: Option<Hook>,
+    /// Creates and removes DNS-01 records if there is no hook, in the zones that the cluster has credentials for.
+    pub dns: Dns,
     /// The staging CA on which new domains are tested first.
     pub staging: Staging,
     /// The proxies for requests to the CA.

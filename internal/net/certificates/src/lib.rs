@@ -27,8 +27,8 @@
 //! 2. *Ordered.* The job loads or creates the account, places the order, and stores the order URL with a new private
 //!    key.
 //! 3. *Challenged.* The job stores the HTTP-01 challenge response and waits until all reachable nodes serve it, because
-//!    the CA may query any of them. It then requests validation. A wildcard is validated through DNS instead, with the
-//!    `acme_dns_hook` or a DNS-PERSIST-01 record.
+//!    the CA may query any of them. It then requests validation. A wildcard is validated through DNS instead: with
+//!    `acme_dns_hook`, with the credentials from `jaco dns login`, or with a DNS-PERSIST-01 record, in that order.
 //! 4. *Issued.* The job finalizes the order and verifies the certificate's key and name. A single write stores the
 //!    certificate and removes the order.
 //! 5. *Failed.* The job stores the reason and the time of the next attempt. The current certificate remains in use.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLOCK_SKEW_DETAIL, CLUSTER_KEY, CertificateSource, CustomCertificate, Domain, FailureClass,
+    AcmeSettings, CLOCK_SKEW_DETAIL, CLUSTER_KEY, CertificateSource, CustomCertificate, DnsZone, Domain, FailureClass,
     InternalAuthority, IssuedCertificate, ManagedCertificate, NodeStatus, RouteTls,
 };
 
@@ -145,7 +145,8 @@ pub(crate) fn join_domains(domains: &[Domain]) -> String {
 }
 
 pub(crate) fn settings_version(view: &View) -> u64 {
-    view.version::<AcmeSettings>(CLUSTER_KEY).unwrap_or_default()
+    let zones = view.list::<DnsZone>().filter_map(|zone| view.version::<DnsZone>(zone.name.as_str()));
+    zones.chain(view.version::<AcmeSettings>(CLUSTER_KEY)).max().unwrap_or_default()
 }
 
 /// Returns when the domain is due for a certificate from `source`. A time at or before `now_ms` means immediately.

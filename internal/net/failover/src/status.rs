@@ -1,12 +1,36 @@
-//! Reports the state of the floating IPs. Does no I/O.
+//! Reports the state of the floating IPs and the managed DNS records. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{FloatingIp, NodeId, NodeStatus};
+use jaco_types::{DnsName, DnsZone, FloatingIp, NodeId, NodeStatus};
 
 /// Returns the state that this view records.
 pub fn status(view: &View) -> v1::FailoverStatus {
-    v1::FailoverStatus { floating_ips: view.list().map(|ip| floating_ip(view, ip)).collect() }
+    v1::FailoverStatus {
+        floating_ips: view.list().map(|ip| floating_ip(view, ip)).collect(),
+        dns_zones: view.list().map(dns_zone).collect(),
+        dns_names: view.list().map(dns_name).collect(),
+    }
+}
+
+fn dns_zone(zone: &DnsZone) -> v1::DnsZone {
+    v1::DnsZone { name: zone.name.to_string(), provider: zone.provider.clone() }
+}
+
+pub(crate) fn dns_name(name: &DnsName) -> v1::DnsName {
+    let state = match name.failure {
+        _ if name.is_paused => "paused",
+        Some(_) => "failed",
+        None => "active",
+    };
+    v1::DnsName {
+        name: name.name.to_string(),
+        ttl: name.ttl,
+        state: state.to_owned(),
+        addresses: name.addresses.iter().map(ToString::to_string).collect(),
+        foreign_addresses: name.foreign_addresses.iter().map(ToString::to_string).collect(),
+        failure: name.failure.clone().unwrap_or_default(),
+    }
 }
 
 pub(crate) fn floating_ip(view: &View, ip: &FloatingIp) -> v1::FloatingIp {

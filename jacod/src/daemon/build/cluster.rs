@@ -61,6 +61,8 @@ pub(super) fn build(
     let failover = Failover::new(jaco_failover::Parts {
         node: base.node,
         store: Arc::clone(&base.store),
+        encryption: encryption.clone(),
+        proxies: base.proxies.clone(),
         host: Arc::new(host),
         hooks: jaco_defaults::HOOKS_DIRECTORY.into(),
     });

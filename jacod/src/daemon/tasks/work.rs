@@ -160,6 +160,7 @@ fn spawn_issuer(Parts { base, frontend, .. }: &Parts, cluster: &ClusterParts) {
         network: Arc::new(environment),
         initial_settings: base.config.acme.clone(),
         dns_hook: base.config.acme_dns_hook.clone().map(Hook),
+        dns: cluster.failover.dns.clone(),
         staging: Staging::default(),
         proxies: base.proxies.clone(),
     };

@@ -107,7 +107,7 @@ impl Kind {
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
             Kind::Preview => (Deployer, Hidden, &[Component::Previews, Scheduler]),
             Kind::FloatingIp => (Admin, Hidden, &[Component::Failover, Discovery]),
-            Kind::DnsZone => (Admin, Hidden, &[Rotation]),
+            Kind::DnsZone => (Admin, Hidden, &[Issuer, Rotation]),
             Kind::DnsName => (Admin, Hidden, &[Component::Failover]),
             Kind::Sandbox => (Role::Sandbox, Hidden, &[Component::Sandboxes, Rotation]),
         };

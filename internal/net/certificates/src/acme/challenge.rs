@@ -20,7 +20,10 @@ impl AccountSession<'_> {
         match (self.job.domain.wildcard_base(), &self.job.issuer.dns_hook) {
             _ if authorization != Some(AuthorizationStatus::Pending) => Ok(await_validation(order).await?),
             (None, _) => self.validate_http01(order).await,
-            (Some(base), Some(hook)) => Ok(validate_dns01(order, base, hook).await?),
+            (Some(base), Some(hook)) => Ok(validate_dns01_with_hook(order, base, hook).await?),
+            (Some(_), None) if self.job.issuer.dns.has_credentials(&self.job.domain) => {
+                Ok(self.validate_dns01(order).await?)
+            }
             (Some(base), None) => Ok(self.validate_dns_persist01(order, base).await?),
         }
     }
@@ -47,18 +50,31 @@ impl AccountSession<'_> {
         }
     }
 
+    async fn validate_dns01(&self, order: &mut Order) -> Result<(), Failure> {
+        let (dns, domain) = (&self.job.issuer.dns, &self.job.domain);
+        let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
+        let result = match Box::pin(dns.add_challenge(domain, &value)).await {
+            Ok(()) => request_validation(order, ChallengeType::Dns01).await,
+            Err(error) => Err(Failure::new(FailureClass::DnsSetup, &error.message)),
+        };
+        if let Err(error) = Box::pin(dns.remove_challenge(domain, &value)).await {
+            tracing::warn!(%domain, %error, "cannot remove the DNS record of a challenge");
+        }
+        result
+    }
+
     async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let Some(ca) = self.https.hints().issuer_domain.clone() else {
-            let text = "a wildcard domain requires DNS validation, and this CA does not offer DNS-PERSIST-01 or \
-                        offers only a later draft; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco \
-                        certificate add`";
+            let text = "a wildcard domain requires DNS validation; run `jaco dns login` for its zone, set \
+                        `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
         };
         match request_validation(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
             Err(failure) if failure.class == FailureClass::Validation => {
                 let advice = format!(
-                    "create the DNS record `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"` \
-                     (needed only once), then run `jaco certificate retry '*.{base}'`",
+                    "run `jaco dns login`, or create the DNS record `_validation-persist.{base}. TXT \"{ca}; \
+                     accounturi={}; policy=wildcard\"` (needed only once), then run `jaco certificate retry \
+                     '*.{base}'`",
                     self.account.id()
                 );
                 Err(Failure { class: FailureClass::DnsSetup, ..failure.with_advice(&advice) })
@@ -68,7 +84,7 @@ impl AccountSession<'_> {
     }
 }
 
-async fn validate_dns01(order: &mut Order, base: &str, hook: &Hook) -> Result<(), Failure> {
+async fn validate_dns01_with_hook(order: &mut Order, base: &str, hook: &Hook) -> Result<(), Failure> {
     let name = format!("_acme-challenge.{base}.");
     let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
     let result = match hook.run(&["present", &name, &value], HOOK_TIMEOUT).await {

@@ -119,12 +119,17 @@ impl Leader {
                 ..AcmeSettings::default()
             },
             dns_hook: None,
+            dns: self.dns(),
             proxies: Default::default(),
             staging: Default::default(),
         };
         change(&mut issuer);
         issuer.spawn(&self.supervisor, TICK);
         self.passes().await;
+    }
+
+    pub(crate) fn dns(&self) -> jaco_failover::Dns {
+        jaco_failover::Dns::new(self.store.clone(), self.sealing.clone(), Default::default(), Default::default())
     }
 
     /// Waits until the control loop has had a chance to act.

@@ -114,7 +114,7 @@ impl FloatingIps {
         }
         if let Some(hook) = hook {
             let checked = hook.output(&["check", &address.to_string(), &hostname]).await;
-            return checked.map(drop).map_err(FailoverError::Provider);
+            return checked.map(drop).map_err(FailoverError::HookFailed);
         }
         match self.host.find_other_owner(ip, PROBE_TIMEOUT).await? {
             Some(mac) => Err(FailoverError::AddressInUse { address, mac }),

@@ -62,9 +62,13 @@ Deploy/PurgeLogs        yes    -      -        yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
+Failover/AddDnsName     yes    -      -        yes   -    -        -
 Failover/AddFloatingIp  yes    -      -        yes   -    -        -
 Failover/List           yes    yes    yes      yes   -    -        yes
+Failover/LoginDns       yes    -      -        yes   -    -        -
+Failover/LogoutDns      yes    -      -        yes   -    -        -
 Failover/MoveFloatingIp yes    -      -        yes   -    -        -
+Failover/RemoveDnsName  yes    -      -        yes   -    -        -
 Failover/RemoveFloatingIp yes    -      -        yes   -    -        -
 Images/Export           yes    -      -        yes   -    -        -
 Images/List             yes    yes    yes      yes   -    -        yes
