@@ -15,9 +15,10 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::command::version::VERSION;
 use crate::command::{
-    alert, apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec,
-    explain, floating_ip, get, history, image, job, logs, network, node, port_forward, ps, push, registry, restore,
-    rollback, rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
+    alert, apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, dns, doctor, events,
+    exec, explain, floating_ip, get, history, image, job, logs, network, node, port_forward, ps, push, registry,
+    restore, rollback, rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version,
+    volume,
 };
 use crate::global::Global;
 use crate::name_completion;
@@ -48,6 +49,9 @@ pub enum Command {
     /// Manage addresses that move to a healthy node.
     #[command(subcommand, alias = "floating-ips")]
     FloatingIp(floating_ip::Command),
+    /// Manage DNS records that point to the healthy nodes.
+    #[command(subcommand)]
+    Dns(dns::Command),
     /// Manage networks, subnets and addresses.
     #[command(subcommand)]
     Network(network::Command),

@@ -12,6 +12,7 @@ pub mod context;
 pub mod cp;
 pub mod debug;
 pub mod delete;
+pub mod dns;
 pub mod doctor;
 pub mod events;
 pub mod exec;
@@ -84,6 +85,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Network(command) => network::run(command, invocation).await,
         Command::Certificate(command) => certificate::run(command, invocation).await,
         Command::FloatingIp(command) => floating_ip::run(command, invocation).await,
+        Command::Dns(command) => dns::run(command, invocation).await,
         Command::Explain(command) => explain::run(command, invocation).await,
         Command::Rollout(command) => rollout::run(command, invocation).await,
         Command::Job(command) => job::run(command, invocation).await,

@@ -25,6 +25,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "token",
             "certificate",
             "floating-ip",
+            "dns",
             "registry",
             "backup",
             "restore",

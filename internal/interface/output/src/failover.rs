@@ -30,6 +30,33 @@ pub struct RemovedFloatingIp {
     pub address: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DnsName {
+    pub name: String,
+    pub state: String,
+    pub ttl_seconds: u32,
+    pub addresses: Vec<String>,
+    pub foreign_addresses: Vec<String>,
+    pub failure: Option<String>,
+}
+
+#[derive(Serialize)]
+pub struct DnsZone {
+    pub name: String,
+    pub provider: String,
+}
+
+#[derive(Serialize)]
+pub struct DnsList {
+    pub zones: Vec<DnsZone>,
+    pub names: Vec<DnsName>,
+}
+
+#[derive(Serialize)]
+pub struct RemovedDnsName {
+    pub name: String,
+}
+
 fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
@@ -98,4 +125,71 @@ pub fn floating_ip_active(ip: v1::FloatingIp) -> Sentence {
 pub fn floating_ip_removed(address: String) -> Sentence {
     let view = RemovedFloatingIp { address };
     Sentence::new(format!("Removed floating IP {}.", view.address), &view.address, &view)
+}
+
+impl From<v1::DnsName> for DnsName {
+    fn from(v1::DnsName { name, ttl, state, addresses, foreign_addresses, failure }: v1::DnsName) -> Self {
+        DnsName { name, state, ttl_seconds: ttl, addresses, foreign_addresses, failure: non_empty(failure) }
+    }
+}
+
+impl From<v1::FailoverStatus> for DnsList {
+    fn from(status: v1::FailoverStatus) -> Self {
+        let zones = status.dns_zones.into_iter().map(|v1::DnsZone { name, provider }| DnsZone { name, provider });
+        DnsList { zones: zones.collect(), names: status.dns_names.into_iter().map(Into::into).collect() }
+    }
+}
+
+pub(super) fn dns_name_table(rows: &[DnsName], screen: Option<&Screen>) -> String {
+    let mut table = Table::new(&["NAME", "STATE", "TTL", "ADDRESSES", "UNMANAGED"]);
+    for DnsName { name, state, ttl_seconds, addresses, foreign_addresses, .. } in rows {
+        let (own, foreign) = (list_or_dash(addresses), list_or_dash(foreign_addresses));
+        table.row([name.clone(), state.clone(), format!("{ttl_seconds}s"), own, foreign]);
+    }
+    fit(&table, screen)
+}
+
+impl DnsList {
+    fn text(&self, screen: Option<&Screen>) -> String {
+        let mut zones = Table::new(&["ZONE", "PROVIDER"]);
+        self.zones.iter().for_each(|zone| zones.row([zone.name.clone(), zone.provider.clone()]));
+        let failures = failures(self.names.iter().map(|name| (&name.name, &name.failure)), screen);
+        format!("{}\n{}{failures}", fit(&zones, screen), dns_name_table(&self.names, screen))
+    }
+}
+
+impl Printable for DnsList {
+    fn table(&self) -> String {
+        self.text(None)
+    }
+
+    fn on_screen(&self, screen: &Screen) -> String {
+        if self.zones.is_empty() {
+            return screen.wrap("No DNS zones. To add one, see: jaco dns login --help\n");
+        }
+        self.text(Some(screen))
+    }
+
+    fn quiet(&self) -> String {
+        self.names.iter().map(|name| one_line(&name.name) + "\n").collect()
+    }
+}
+
+pub fn dns_logged_in(v1::DnsZone { name, provider }: v1::DnsZone) -> Sentence {
+    let text = format!("Stored the credentials for {name}.\nTo point a name at the healthy nodes: jaco dns add NAME");
+    Sentence::new(text, name.clone(), &DnsZone { name, provider })
+}
+
+pub fn dns_logged_out(name: String) -> Sentence {
+    Sentence::new(format!("Removed the credentials for {name}."), name.clone(), &RemovedDnsName { name })
+}
+
+pub fn dns_name_added(name: v1::DnsName) -> Sentence {
+    let text = format!("{} points to {}.", name.name, name.addresses.join(", "));
+    Sentence::new(text, name.name.clone(), &DnsName::from(name))
+}
+
+pub fn dns_name_removed(name: String) -> Sentence {
+    let text = format!("{name} is no longer managed. Its records were left as they are.");
+    Sentence::new(text, name.clone(), &RemovedDnsName { name })
 }

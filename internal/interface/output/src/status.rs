@@ -25,6 +25,8 @@ pub struct Status {
     pub certs: certificate::List,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub floating_ips: Vec<failover::FloatingIp>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dns_names: Vec<failover::DnsName>,
     #[serde(flatten)]
     pub rollouts: Rollouts,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,6 +57,7 @@ impl TryFrom<v1::StatusResponse> for Status {
             routes: wire.routes.into_iter().map(From::from).collect(),
             certs: wire.certificates.into(),
             floating_ips: failover.floating_ips.into_iter().map(From::from).collect(),
+            dns_names: failover.dns_names.into_iter().map(From::from).collect(),
             rollouts: wire.rollouts.into(),
             backups: wire.backups.map(Into::into),
             problems: wire.problems.into_iter().map(Into::into).collect(),
@@ -75,6 +78,7 @@ impl Status {
         status.routes.retain(|row| matches_any(&[&row.domain, &row.path, &row.deployment, &row.service]));
         status.certs.0.retain(|row| matches_any(&[&row.domain, &row.last_result]));
         status.floating_ips.retain(|row| matches_any(&[&row.address, &row.state]));
+        status.dns_names.retain(|row| matches_any(&[&row.name, &row.state]));
         status.problems.retain(|row| matches_any(&[&row.kind, &row.subject]));
         status
     }
@@ -110,8 +114,9 @@ impl Status {
 
     /// Returns the sections that show where clients are sent.
     fn failover(&self, screen: Option<&Screen>) -> impl Iterator<Item = String> {
-        let tables = [(!self.floating_ips.is_empty())
-            .then(|| ("Floating IPs:", failover::floating_ip_table(&self.floating_ips, screen)))];
+        let floating_ips = || ("Floating IPs:", failover::floating_ip_table(&self.floating_ips, screen));
+        let dns_names = || ("DNS records:", failover::dns_name_table(&self.dns_names, screen));
+        let tables = [(!self.floating_ips.is_empty()).then(floating_ips), (!self.dns_names.is_empty()).then(dns_names)];
         tables.into_iter().flatten().map(move |(heading, table)| match screen {
             Some(screen) => format!("{}\n{table}", screen.paint(Tone::Heading, heading)),
             None => format!("{heading}\n{table}"),

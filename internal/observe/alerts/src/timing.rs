@@ -29,7 +29,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
-        Kind::SandboxTemplate => 120,
+        Kind::SandboxTemplate | Kind::DnsRecords => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
     })
 }
@@ -57,6 +57,7 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::Backup
             | Kind::LogExport
             | Kind::SandboxTemplate
+            | Kind::DnsRecords
             | Kind::FloatingIp
             | Kind::AlertTarget,
         )

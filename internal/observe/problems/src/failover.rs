@@ -1,4 +1,4 @@
-//! Detects floating IPs that do not lead clients to a healthy node. Does no I/O.
+//! Detects floating IPs and managed DNS names that may not lead clients to a healthy node. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;
@@ -8,7 +8,24 @@ use crate::problem::{Kind, Problem};
 
 pub(crate) fn find(view: &View) -> Vec<Problem> {
     let status = jaco_failover::status(view);
-    status.floating_ips.iter().filter_map(|ip| floating_ip(ip, view.count::<Node>())).collect()
+    let floating_ips = status.floating_ips.iter().filter_map(|ip| floating_ip(ip, view.count::<Node>()));
+    floating_ips.chain(status.dns_names.iter().filter_map(dns_name)).collect()
+}
+
+fn dns_name(v1::DnsName { name, state, failure, .. }: &v1::DnsName) -> Option<Problem> {
+    let (what, advice) = match state.as_str() {
+        "paused" => (
+            format!("the DNS records of {name} are paused, because the cluster was restored from a backup"),
+            format!("to point them at this cluster, run `jaco dns add '{name}'`"),
+        ),
+        "failed" => (
+            format!("cannot update the DNS records of {name}: {failure}"),
+            "a failed node stays in DNS until this is fixed; to replace the credentials, run `jaco dns login`"
+                .to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Problem::new(Kind::DnsRecords, name, &what, &advice))
 }
 
 fn floating_ip(ip: &v1::FloatingIp, nodes: usize) -> Option<Problem> {

@@ -54,6 +54,8 @@ kinds! {
     SandboxTemplate = "sandbox_template",
     /// A floating IP is on no node, or cannot fail over.
     FloatingIp = "floating_ip",
+    /// The records of a managed DNS name cannot be updated.
+    DnsRecords = "dns_records",
     /// A route is returning 5xx responses.
     RouteErrors = "route_errors",
     /// A domain has no certificate, or its certificate is not being renewed.

@@ -114,9 +114,21 @@ fn failover(status: &v1::FailoverStatus) -> Markup {
         cells: [text(&ip.address), badge(&ip.state), text(&ip.hostname), text(&ip.candidates.join(", "))],
         note: note(&ip.failure),
     };
+    let dns_name = |name: &v1::DnsName| Row {
+        cells: [
+            text(&name.name),
+            badge(&name.state),
+            text(&name.addresses.join(", ")),
+            text(&format!("{} s", name.ttl)),
+        ],
+        note: note(&name.failure),
+    };
     html! {
         @if !status.floating_ips.is_empty() {
             (section("Floating IPs", &table(["Address", "State", "Node", "Candidates"], status.floating_ips.iter().map(floating_ip))))
+        }
+        @if !status.dns_names.is_empty() {
+            (section("DNS records", &table(["Name", "State", "Addresses", "TTL"], status.dns_names.iter().map(dns_name))))
         }
     }
 }
