@@ -15,7 +15,7 @@ const COUNTDOWN_SECONDS: u32 = 5;
 /// The flag for commands that count down instead of prompting. A prompt would hang existing scripts.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Countdown {
-    /// Skip the countdown on a terminal.
+    /// Skip the 5-second countdown that follows a data loss warning on a terminal.
     #[arg(long)]
     yes: bool,
 }

@@ -56,7 +56,8 @@ pub struct Arguments {
     /// Resolve image tags again and pull newer images.
     #[arg(long)]
     pull: bool,
-    /// Allow scaling a database, or a second service on its files.
+    /// Allow scaling a database, although new replicas lack its data. Also allow two services to run the same database
+    /// on the same files.
     #[arg(long)]
     split_data: bool,
     /// Build all services, even unchanged ones; =local builds on this host.
@@ -71,10 +72,10 @@ pub struct Arguments {
     /// Import Docker Compose volumes only from this node.
     #[arg(long, value_name = "NODE", requires = "copy_compose_data")]
     compose_node: Option<String>,
-    /// On the first apply, ignore Docker Compose volumes and start empty.
+    /// On the first apply, ignore Docker Compose volumes and start with empty ones.
     #[arg(long, conflicts_with = "copy_compose_data")]
     empty_compose_data: bool,
-    /// Create or update a preview with this label.
+    /// Create or update a preview: a temporary copy of the deployment, named DEPLOYMENT--LABEL.
     #[arg(long, value_name = "LABEL", conflicts_with = "copy_compose_data")]
     preview: Option<String>,
     /// Delete the preview and its data after this time [default: 3d].

@@ -88,7 +88,7 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Export the cluster to a backup file or a backup set, without restic.
+    /// Export the cluster to a file or directory, without restic.
     Export(Export),
     /// Schedule backups to a local directory, without a repository.
     Schedule(schedule::Arguments),

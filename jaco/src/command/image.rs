@@ -19,7 +19,7 @@ const PRUNE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Subcommands of `image`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List images of retained revisions, with copies and users.
+    /// List the images of stored revisions, the services that use them, and how many nodes have them.
     #[command(alias = "ls")]
     List,
     /// Remove unused images that JACO added to the nodes.

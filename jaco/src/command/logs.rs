@@ -24,9 +24,11 @@ use lines::{DEFAULT_SINCE, Lines, millis};
 Examples:
   jaco logs shop -f                 follow the logs of all services
   jaco logs shop/web --tail 100     show the last 100 lines of each replica
-  jaco logs shop --grep Error -t    search, also removed containers and nodes
+  jaco logs shop --grep Error -t    search the logs, and show timestamps
   jaco logs shop --source ingress   show failed requests
-  jaco logs shop --since 2h --until 1h --field level=error")]
+  jaco logs shop --since 2h --until 1h --field level=error
+
+A search includes the logs of removed containers and nodes.")]
 pub struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,

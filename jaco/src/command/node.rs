@@ -86,7 +86,7 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Start the replicas of a node restored from a snapshot, using its current data.
+    /// Let the replicas of a node that was restored from a disk snapshot start with the snapshot's older data.
     AcceptData {
         /// The node.
         hostname: String,

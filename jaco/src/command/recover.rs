@@ -13,7 +13,8 @@ pub struct Arguments {
     /// Confirm that the quorum is permanently lost, and recover.
     #[arg(long)]
     yes: bool,
-    /// Confirm that all other nodes are off and stay off until they rejoin, so that exclusive replicas can start.
+    /// Confirm that all other nodes are off and stay off until they rejoin. Services with `exclusive: true`, which must
+    /// never run twice, can then start.
     #[arg(long)]
     old_nodes_are_off: bool,
 }

@@ -24,7 +24,8 @@ use crate::view::backup::Restored;
 #[command(override_usage = "jaco restore --repository <ADDRESS> --recovery-key-file <PATH>\n       \
                             jaco restore --input <PATH> --name <HOSTNAME> --recovery-key-file <PATH>")]
 pub struct Arguments {
-    /// Backup file or set, or a directory of sets to use the newest.
+    /// Backup file or directory written by `jaco backup export`; if a directory holds several backups, the newest is
+    /// used.
     #[arg(long, value_name = "PATH", required_unless_present = "repository")]
     input: Option<PathBuf>,
     /// This node's name in the restored cluster [default with --repository: its own hostname].
@@ -33,7 +34,8 @@ pub struct Arguments {
     /// File with the recovery key that `jaco cluster init` printed.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: PathBuf,
-    /// Confirm that all other nodes are off and stay off until they rejoin, so that exclusive replicas can start.
+    /// Confirm that all other nodes are off and stay off until they rejoin. Services with `exclusive: true`, which must
+    /// never run twice, can then start.
     #[arg(long)]
     old_nodes_are_off: bool,
     /// Do not enable jacod to start at boot.

@@ -20,7 +20,7 @@ pub enum Command {
         /// A deployment or one of its services [default: all].
         #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
         target: Option<ServiceReference>,
-        /// Wait for the deployment first, like apply --wait.
+        /// First wait until the deployment's update has finished, like apply --wait.
         #[arg(short, long, requires = "target")]
         wait: bool,
     },

@@ -47,7 +47,8 @@ pub struct IssueArguments {
     /// Restrict the token to this deployment (repeatable).
     #[arg(long = "deployment", value_name = "NAME")]
     deployments: Vec<String>,
-    /// Restrict the token to previews of this deployment (repeatable).
+    /// Restrict the token to this deployment's previews, the temporary copies that `apply --preview` creates
+    /// (repeatable).
     #[arg(long, value_name = "NAME")]
     previews_of: Vec<String>,
     /// Allow privileged services and all other host access settings.

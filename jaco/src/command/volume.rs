@@ -25,7 +25,7 @@ use crate::view::volume::{self, name};
 /// Subcommands of `volume`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List volumes on all nodes, also of deleted deployments.
+    /// List volumes on all nodes, including those of deleted deployments.
     #[command(alias = "ls")]
     List,
     /// Show details of a volume.
@@ -37,26 +37,28 @@ pub enum Command {
     ///
     /// With --node, it can also create a volume before its deployment's first apply.
     Restore(restore::Arguments),
-    /// Make a node's copy the one that replicas use. Nothing is deleted.
+    /// If a volume exists on several nodes, choose which node's copy the replicas use. Nothing is deleted.
     Use {
         #[command(flatten)]
         volume: VolumeSelector,
-        /// Node whose copy to replace, if the replicas use several.
+        /// If the replicas use this volume on several nodes, the node whose copy they stop using.
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
     },
-    /// Run a second deployment on a copy that is diverged, outdated or left over from scaling down, to recover its
-    /// data.
+    /// Recover data that a move, restore or scale-down left behind on a node, by starting a separate deployment on a
+    /// duplicate of that volume.
     ///
-    /// The second deployment has the same secrets, but no routes, ports or jobs. The copy itself is kept.
+    /// Use it for a volume that `jaco volume list` shows as diverged, older or unused. The new deployment has the same
+    /// secrets, but no routes, ports or jobs. The volume itself is kept.
     Open {
         #[command(flatten)]
         volume: VolumeSelector,
-        /// Name of the second deployment.
+        /// Name of the new deployment.
         #[arg(long = "as", value_name = "NAME")]
         second: String,
     },
-    /// Abandon the current copy and start its replicas with an empty volume. Nothing is deleted.
+    /// Start a volume's replicas with a new, empty volume, for example after its node is lost. The old data is not
+    /// deleted.
     StartEmpty {
         #[command(flatten)]
         volume: VolumeSelector,
@@ -80,8 +82,8 @@ pub enum Command {
         #[command(flatten)]
         countdown: Countdown,
     },
-    /// Delete anonymous volumes that belong to no replica, including those of jobs and runs, and content that restores
-    /// replaced.
+    /// Delete anonymous volumes that belong to no replica, including those of jobs and `jaco run`, and the old data
+    /// that is kept after a restore.
     Prune(prune::Arguments),
 }
 

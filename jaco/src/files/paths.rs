@@ -11,22 +11,23 @@ use super::manifest::Texts;
 /// Flags for project paths.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PathChoices {
-    /// Copy this directory's live data to the cluster once.
+    /// Copy the data in this bind-mounted directory, such as ./data, into a new volume; needed only once.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     copy_data: Vec<String>,
-    /// Do not copy this directory's data; nothing is deleted.
+    /// Give this bind-mounted directory an empty volume instead of copying its data; nothing is deleted.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     empty_data: Vec<String>,
-    /// Merge the project's files into this writable directory.
+    /// Apply your local changes to the volume that was created from this bind-mounted directory; files that containers
+    /// modified are kept.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     merge_files: Vec<String>,
-    /// Keep the cluster's version of this writable directory.
+    /// Do not apply your local changes to the volume that was created from this bind-mounted directory.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     keep_files: Vec<String>,
     /// Allow uploading files from outside the project.
     #[arg(long)]
     pub allow_outside: bool,
-    /// Total size limit for project files [default: 64].
+    /// Total size limit for the uploaded files of relative bind mounts [default: 64].
     #[arg(long, value_name = "MIB")]
     files_limit: Option<u32>,
 }

@@ -9,11 +9,11 @@ use crate::error::Step;
 /// A command for the scheduler.
 #[derive(Debug, Clone)]
 pub enum SchedulerCommand {
-    /// See [`intent::run_rollout_command`].
+    /// Pauses, resumes or aborts a rollout. See [`intent::run_rollout_command`].
     Rollout(DeploymentName, Option<ServiceName>, RolloutCommand),
-    /// See [`intent::run_job`].
+    /// Runs a job now. See [`intent::run_job`].
     RunJob(DeploymentName, ServiceName),
-    /// See [`intent::cordon`].
+    /// Stops scheduling new replicas on a node. See [`intent::cordon`].
     Cordon(Hostname),
 }
 

@@ -12,7 +12,8 @@ pub struct FailureHistory {
     last_ending: Option<LastEnding>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     memory_kills: Vec<String>,
-    /// A description of the most recent event; empty if it concerns an earlier container.
+    /// Describes the last OOM kill since the container started or, if there is none, the last failure. Empty if there
+    /// is neither.
     #[serde(skip)]
     pub text: String,
 }

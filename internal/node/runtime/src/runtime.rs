@@ -315,7 +315,8 @@ impl Runtime {
     }
 
     /// Measures the anonymous volumes that no running container mounts, and deletes the empty ones that no replica
-    /// needs. Also deletes expired content that restores replaced, and staging copies that no backup will use.
+    /// needs. Also deletes the old data kept after a restore once it expires, and staging copies that no backup will
+    /// use.
     pub async fn maintain_idle_volumes(&self) -> Result<(), UserError> {
         let Some(all_mounts) = self.shared.all_mounts.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;

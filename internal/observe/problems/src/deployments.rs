@@ -60,11 +60,13 @@ fn reason(deployment: &Deployment) -> Option<ErrorCode> {
     ErrorCode::parse(deployment.status_details.get("reason")?)
 }
 
+/// Whether this problem can keep the deployment's other services from starting.
 fn blocks_others(problem: &Problem, deployment: &Deployment) -> bool {
     let is_failed_migration = problem.kind == Kind::JobFailed && reason(deployment) == Some(ErrorCode::JobFailed);
     is_failed_migration || [Kind::DataWaits, Kind::ReplicasLoop, Kind::ReplicasMissing].contains(&problem.kind)
 }
 
+/// Returns the problem of a service that cannot start because its volume's data is missing.
 fn waiting_data(deployment: &Deployment) -> Option<Problem> {
     let name = &deployment.name;
     let details = &deployment.status_details;

@@ -36,7 +36,7 @@ pub(super) struct Arguments {
     /// Restore as a new deployment, without routes, ports or jobs.
     #[arg(long = "as", value_name = "NAME", requires = "name", conflicts_with = "node")]
     second: Option<String>,
-    /// Node for data that has no node [default: any eligible node].
+    /// Node that receives the data of a dead node, or the new deployment of --as [default: any eligible node].
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
     /// Discard the replaced data instead of keeping it for 7 days.

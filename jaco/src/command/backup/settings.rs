@@ -47,7 +47,7 @@ pub(super) struct Arguments {
     /// Number of monthly backups to keep (initially 6).
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
-    /// Fail a backup whose freeze exceeds this (initially 10s, at most 50s).
+    /// Fail a backup that freezes (pauses) containers for longer than this (initially 10s, at most 50s).
     #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
     freeze_limit: Option<Duration>,
     /// Reset the schedule, retention and freeze limit first.

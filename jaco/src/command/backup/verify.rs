@@ -21,7 +21,8 @@ use crate::text::one_line;
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Backup file or set, or a directory of sets to use the newest [default: the newest backup in the repository].
+    /// Backup file or directory written by `jaco backup export`; if a directory holds several backups, the newest is
+    /// used [default: the newest backup in the repository].
     path: Option<PathBuf>,
     /// Check that the recovery key in this file decrypts the secrets.
     #[arg(long, value_name = "PATH")]

@@ -35,7 +35,7 @@ pub struct Arguments {
 /// Flags for a backup that does not stop services.
 #[derive(Debug, Args)]
 pub struct Freeze {
-    /// Copy while services run, and freeze them only for the final sync.
+    /// Copy while services run, and freeze (pause) them only to copy the final changes.
     ///
     /// The backup is crash-consistent. The node needs disk space for one more copy.
     #[arg(long)]

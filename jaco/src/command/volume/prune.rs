@@ -1,5 +1,5 @@
-//! Implements `volume prune`, which deletes anonymous volumes that belong to no replica, and content that restores
-//! replaced.
+//! Implements `volume prune`, which deletes anonymous volumes that belong to no replica, and the old data that is kept
+//! after a restore.
 
 use clap::Args;
 use jaco_client::Client;

@@ -33,7 +33,7 @@ pub struct Arguments {
     /// Discard the current content instead of keeping it for 7 days.
     #[arg(long)]
     discard: bool,
-    /// Node whose missing copy to replace, if several are missing.
+    /// If the volume is missing from several nodes, the node whose data this restore replaces.
     #[arg(long, value_name = "NODE")]
     instead_of: Option<String>,
 }

@@ -17,7 +17,7 @@ pub struct VolumeSelector {
     /// shop/cache-0:/data (the anonymous volume or file at /data in replica cache-0). `use` and `start-empty` also
     /// accept a host path.
     volume: String,
-    /// Node that holds the copy, if there are several copies.
+    /// Node that holds the volume, if it exists on several nodes.
     #[arg(long, value_name = "NODE")]
     pub(super) node: Option<String>,
 }

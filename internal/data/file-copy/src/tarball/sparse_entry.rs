@@ -1,6 +1,7 @@
 //! Writes a file as a GNU sparse entry: a map of its extents, followed by their data.
 //!
-//! Releases up to 0.0.3 reject such an entry, whereas they would restore a PAX sparse entry with the wrong content.
+//! The GNU format is used instead of PAX because it is safer with releases up to 0.0.3: they reject a GNU sparse entry,
+//! but would restore a PAX sparse entry with the wrong content.
 
 use std::fs::File;
 use std::io::{self, Read};
