@@ -51,6 +51,6 @@ pub use store::{BoxFuture, Leadership, Store};
 pub use transaction::{
     AuditEvent, Check, Commit, Growth, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WRITES, RequestId, Transaction, Write,
 };
-pub use update::{Retry, UpdateError, commit, update};
+pub use update::{Retry, UpdateError, commit, update, update_once};
 pub use view::{FLAP_WINDOW_MS, View};
 pub use watch::{Cursor, Event, Hub, HubLimits, HubStopped, TooManyWatchers, WatchFrom, Watcher};

@@ -8,7 +8,7 @@ use jaco_types::UserError;
 
 use crate::propose::ProposeError;
 use crate::store::Store;
-use crate::transaction::{Commit, Transaction};
+use crate::transaction::{Commit, RequestId, Transaction};
 use crate::view::View;
 
 /// The retry policy of [`update`].
@@ -106,6 +106,26 @@ where
         view = store.reached(index).await.map_err(UpdateError::Propose)?;
         attempt += 1;
     }
+}
+
+/// Like [`update`], for a client's request: a retry of a request that was committed plans nothing and succeeds. An empty
+/// transaction is not proposed.
+pub async fn update_once<S, F>(store: &S, request: Option<RequestId>, mut plan: F) -> Result<(), UserError>
+where
+    S: Store + ?Sized,
+    F: FnMut(&View) -> Result<Transaction, UserError>,
+{
+    let plan_once = |view: &View| {
+        if request.is_some_and(|request| view.commit_of(&request).is_some()) {
+            return Ok(None);
+        }
+        let mut transaction = plan(view)?;
+        if let Some(request) = request {
+            transaction.request_id(request);
+        }
+        Ok(Some(transaction).filter(|transaction| !transaction.is_empty()))
+    };
+    update(store, Retry::default(), plan_once).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
 }
 
 /// Commits a control loop's decision, and returns whether it was applied.

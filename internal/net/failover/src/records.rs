@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use jaco_state::{Retry, Store, Transaction, UpdateError, View, WatchFrom, Watcher, update};
+use jaco_state::{Store, Transaction, View, WatchFrom, Watcher};
 use jaco_types::{ClusterMeta, Component, Stored, UserError};
 
 use crate::Caller;
@@ -46,30 +46,7 @@ pub(crate) async fn view_for(store: &dyn Store, caller: Caller<'_>) -> Result<Op
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::FAILOVER_LEVEL) {
         return Err(FailoverError::OlderNode.into());
     }
-    Ok(Some(view).filter(|view| !is_committed(view, caller)))
-}
-
-fn is_committed(view: &View, caller: Caller<'_>) -> bool {
-    caller.request.is_some_and(|request| view.commit_of(&request).is_some())
-}
-
-/// Commits a command once, however often it is retried.
-pub(crate) async fn commit(
-    store: &dyn Store,
-    caller: Caller<'_>,
-    plan: impl Fn(&View) -> Result<Transaction, UserError>,
-) -> Result<(), UserError> {
-    let plan_once = |view: &View| {
-        if is_committed(view, caller) {
-            return Ok(None);
-        }
-        let mut transaction = plan(view)?;
-        if let Some(request) = caller.request {
-            transaction.request_id(request);
-        }
-        Ok(Some(transaction).filter(|transaction| !transaction.is_empty()))
-    };
-    update(store, Retry::default(), plan_once).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
+    Ok(Some(view).filter(|view| caller.request.is_none_or(|request| view.commit_of(&request).is_none())))
 }
 
 /// Returns a transaction that fails if the record changes after `view`.

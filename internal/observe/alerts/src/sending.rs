@@ -10,7 +10,7 @@ use jaco_controlplane::Encryption;
 use jaco_problems::{Findings, ProblemDetector, Selection};
 use jaco_proto::v1;
 use jaco_state::{
-    BoxFuture, Clock, Leadership, RequestId, Retry, Store, Transaction, UpdateError, View, commit, update,
+    BoxFuture, Clock, Leadership, RequestId, Retry, Store, Transaction, View, commit, update, update_once,
 };
 use jaco_types::{Actor, AlertState, AlertTarget, CLUSTER_KEY, Hostname, UserError};
 use tokio::time::{Instant, sleep_until};
@@ -247,19 +247,7 @@ impl Alerts {
     ///
     /// Errors: those of [`Command`], and `version_incompatible` below [`jaco_types::ClusterMeta::ALERTS_LEVEL`].
     pub async fn commit(&self, command: &Command, identity: &str, request: Option<RequestId>) -> Result<(), UserError> {
-        let plan = |view: &View| {
-            if request.is_some_and(|request| view.commit_of(&request).is_some()) {
-                return Ok(None);
-            }
-            let mut transaction = command.plan(view, &self.0.encryption, identity, self.0.clock.now_ms())?;
-            if let Some(request) = request {
-                transaction.request_id(request);
-            }
-            Ok(Some(transaction))
-        };
-        update(&*self.0.store, Retry::default(), plan)
-            .await
-            .map(drop)
-            .map_err(UpdateError::<UserError>::into_user_error)
+        let plan = |view: &View| command.plan(view, &self.0.encryption, identity, self.0.clock.now_ms());
+        update_once(&*self.0.store, request, plan).await
     }
 }

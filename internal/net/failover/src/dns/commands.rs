@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use jaco_proto::v1;
-use jaco_state::{Growth, View};
+use jaco_state::{Growth, View, update_once};
 use jaco_types::{DnsName, DnsZone, Domain, UserError};
 use tokio::time::Instant;
 
@@ -11,7 +11,7 @@ use super::plan::Health;
 use super::provider::Zone;
 use super::{Dns, cloudflare, zone_of};
 use crate::error::FailoverError;
-use crate::records::{changing, commit, view_for};
+use crate::records::{changing, view_for};
 use crate::{Caller, status};
 
 const MAX_ZONES: usize = 32;
@@ -46,7 +46,7 @@ impl Dns {
                 transaction.put(DnsZone { name: name.clone(), provider: login.provider.clone(), settings });
                 Ok(transaction)
             };
-            commit(&*self.store, caller, plan).await?;
+            update_once(&*self.store, caller.request, plan).await?;
         }
         Ok(v1::DnsZone { name: name.to_string(), provider: login.provider.clone() })
     }
@@ -68,7 +68,7 @@ impl Dns {
             transaction.audit("dns_logout", [("zone", zone.as_str())]).delete::<DnsZone>(zone.as_str());
             Ok(transaction)
         };
-        commit(&*self.store, caller, plan).await
+        update_once(&*self.store, caller.request, plan).await
     }
 
     /// Publishes the healthy nodes under a name, and then keeps it up to date. For a name that is managed already, this
@@ -94,7 +94,7 @@ impl Dns {
                     .put(record.clone());
                 Ok(transaction)
             };
-            commit(&*self.store, caller, plan).await?;
+            update_once(&*self.store, caller.request, plan).await?;
         }
         Ok(status::dns_name(find(&self.store.view(), &name)?))
     }
@@ -110,7 +110,7 @@ impl Dns {
             transaction.audit("dns_remove", [("name", key)]).delete::<DnsName>(key);
             Ok(transaction)
         };
-        commit(&*self.store, caller, plan).await
+        update_once(&*self.store, caller.request, plan).await
     }
 }
 

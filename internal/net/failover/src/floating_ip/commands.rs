@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jaco_controlplane::{accepts_traffic, move_floating_ip, next_holder};
 use jaco_proto::v1;
-use jaco_state::{Growth, Transaction, View, WatchFrom};
+use jaco_state::{Growth, Transaction, View, WatchFrom, update_once};
 use jaco_types::{Actor, FloatingIp, Node, NodeId, UserError};
 use tokio::time::timeout;
 
 use super::FloatingIps;
 use crate::error::FailoverError;
 use crate::hook::{Hook, PROVIDER_TIMEOUT};
-use crate::records::{changed, changing, commit, view_for};
+use crate::records::{changed, changing, view_for};
 use crate::{Caller, status};
 
 const MAX_FLOATING_IPS: usize = 16;
@@ -36,7 +36,8 @@ impl FloatingIps {
             && !plan_add(&view, &ip, self.node, caller.identity)?.is_empty()
         {
             self.check(&view, &ip).await?;
-            commit(&*self.store, caller, |view| Ok(plan_add(view, &ip, self.node, caller.identity)?)).await?;
+            update_once(&*self.store, caller.request, |view| Ok(plan_add(view, &ip, self.node, caller.identity)?))
+                .await?;
         }
         self.settled(ip.address).await
     }
@@ -63,7 +64,7 @@ impl FloatingIps {
             let target = target.ok_or(FailoverError::CannotMove { address, target: name })?;
             Ok(move_floating_ip(view, ip.moved_to(target), caller.identity, "requested"))
         };
-        commit(&*self.store, caller, plan).await?;
+        update_once(&*self.store, caller.request, plan).await?;
         self.settled(address).await
     }
 
@@ -78,7 +79,7 @@ impl FloatingIps {
             transaction.audit("floating_ip_remove", [("address", key.as_str())]).delete::<FloatingIp>(key);
             Ok(transaction)
         };
-        commit(&*self.store, caller, plan).await
+        update_once(&*self.store, caller.request, plan).await
     }
 
     /// Moves this node's addresses to other nodes before its daemon stops. Any address that does not move in time fails
@@ -95,7 +96,7 @@ impl FloatingIps {
                     None => Transaction::new(Actor::System),
                 })
             };
-            commit(&*self.store, Caller { identity: Actor::System.as_str(), request: None }, plan).await?;
+            update_once(&*self.store, None, plan).await?;
             self.settled(address).await
         });
         match timeout(MOVE_TIMEOUT, join_all(moves)).await {
