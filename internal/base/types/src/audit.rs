@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 92] = [
+pub const AUDIT_TYPES: [&str; 95] = [
     "apply",
     "delete",
     "rollback",
@@ -94,6 +94,9 @@ pub const AUDIT_TYPES: [&str; 92] = [
     "dns_logout",
     "dns_add",
     "dns_remove",
+    "reboot_requested",
+    "reboot_started",
+    "reboot_finished",
 ];
 
 /// Looks up an audit event type by name, ignoring case.

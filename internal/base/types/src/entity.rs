@@ -28,6 +28,7 @@ mod mark;
 mod membership;
 mod network;
 mod preview;
+mod reboot;
 mod replica;
 mod rollout;
 mod rules;
@@ -59,6 +60,7 @@ pub use mark::{NodeMark, SequenceNumber};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use preview::Preview;
+pub use reboot::Reboot;
 pub use replica::{
     Endpoint, FailureHistory, LastEnding, OutgoingContainer, ReplaceOrder, ReplicaDesired, ReplicaIndex,
     ReplicaObserved, ReplicaRole, StateChange,

@@ -238,6 +238,8 @@ codes! {
     DnsNameNotFound = "dns_name_not_found", 4, false;
     /// A DNS server, a provider's API or a hook rejected a request or did not respond.
     ProviderFailed = "provider_failed", 9, false;
+    /// A rolling reboot stopped before its last node had recovered.
+    RebootFailed = "reboot_failed", 9, false;
 }
 
 impl fmt::Display for ErrorCode {

@@ -56,7 +56,9 @@ pub use role::{Permissions, Requester, Role};
 pub use scope::NetworkScope;
 pub use size::size_text;
 pub use spec::*;
-pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState};
+pub use status::{
+    DeploymentStatus, NodeState, RebootStep, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState,
+};
 pub use store_usage::StoreUsage;
 pub use time_text::time_text;
 pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, format_unavailable_ports, parse_unavailable_ports};

@@ -46,6 +46,26 @@ states! {
 }
 
 states! {
+    /// The progress of a rolling reboot on its current node.
+    RebootStep {
+        /// The node has yet to confirm that it can reboot.
+        Checking = "checking",
+        /// Traffic and replicas are moving to other nodes.
+        Draining = "draining",
+        /// The node is shutting down or booting.
+        Rebooting = "rebooting",
+        /// The node has booted, and its services are starting.
+        Recovering = "recovering",
+        /// All nodes have rebooted.
+        Succeeded = "succeeded",
+        /// A step failed, so the remaining nodes were skipped.
+        Failed = "failed",
+        /// An operator ended the reboot, or dismissed its failure.
+        Canceled = "canceled",
+    }
+}
+
+states! {
     /// The state of a replica.
     ReplicaState {
         /// Scheduled but not running yet: it is waiting, retrying a pull, or its health check is starting.

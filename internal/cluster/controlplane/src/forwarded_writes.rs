@@ -18,7 +18,7 @@ use jaco_scheduler::intent::{AllowedBinds, authorize_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, Kind, NodeId, Permissions,
-    PushedImage, ReplicaDesired, Requester, Role, Sandbox, Stored, Token,
+    PushedImage, Reboot, ReplicaDesired, Requester, Role, Sandbox, Stored, Token,
 };
 
 use self::own_records::{is_legacy_key_renewal, is_own};
@@ -152,6 +152,9 @@ fn authorize_content(
         && !principal.permissions.covers(token.permissions())
     {
         return Err(WriteRejection::PrivilegeEscalation(identity()));
+    }
+    if change.put::<Reboot>().is_some_and(Reboot::is_open) && !principal.permissions.allows_privileged {
+        return Err(WriteRejection::UnprivilegedReboot(identity()));
     }
     if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *principal) {
         return Err(WriteRejection::ForeignPush(identity()));

@@ -18,6 +18,7 @@ mod known_nodes;
 mod membership_loop;
 mod move_aside;
 mod networks;
+mod reboots;
 mod renewal;
 mod restore;
 mod scaling;
@@ -51,6 +52,7 @@ pub use jaco_scheduler::intent::{
     needs_copy, one_off_node, protect_used_paths, push_image, remove_image, validate_push,
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
+pub use jaco_scheduler::reboot;
 pub use jaco_scheduler::{
     Explanation, accepts_traffic, check_split_database, dns_addresses, explain, is_pinned_by_data, is_scaled_down,
     lost_data, move_floating_ip, next_holder, node_name, renamed_copy_on, scaling_warnings, shared_data_warnings,
@@ -66,6 +68,7 @@ pub use membership_loop::{
 };
 pub use move_aside::{finish_moving_aside, move_aside};
 pub use networks::NetworkChange;
+pub use reboots::{REBOOTS_LOOP, RebootHost, spawn_reboot_loop};
 pub use renewal::{CERTIFICATE_LOOP, Renewal, Signers};
 pub use restore::{
     Recovered, Recovery, Restore, SourceRepository, Staging, decrypt_data_keys, dry_run_restore, precheck_empty,

@@ -13,7 +13,7 @@ use jaco_scheduler::intent::find_node;
 use jaco_state::{Leadership, ProposeError, Retry, Store, Transaction, View, commit, update};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::{
-    Actor, CLUSTER_KEY, ClusterMeta, Component, ErrorCode, Hostname, Node, NodeId, Upgrade, UpgradeOutcome,
+    Actor, CLUSTER_KEY, ClusterMeta, Component, ErrorCode, Hostname, Node, NodeId, Reboot, Upgrade, UpgradeOutcome,
     UpgradeState, UserError, check_release_url,
 };
 use tokio::time::Instant;
@@ -112,6 +112,10 @@ impl UpgradeStep {
 fn checked_transaction(view: &View, actor: impl Into<Actor>) -> Transaction {
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<Upgrade>(CLUSTER_KEY, view.version::<Upgrade>(CLUSTER_KEY));
+    // An older node does not know the kind, and no reboot can exist before every node does.
+    if view.cluster().is_some_and(|cluster| cluster.feature_level >= ClusterMeta::FAILOVER_LEVEL) {
+        transaction.check_unchanged::<Reboot>(CLUSTER_KEY, view.version::<Reboot>(CLUSTER_KEY));
+    }
     transaction
 }
 
@@ -121,6 +125,9 @@ fn hostname(view: &View, upgrade: &Upgrade) -> String {
 }
 
 fn check_lock_free(view: &View, in_progress: Option<&Upgrade>) -> Result<(), UpgradeError> {
+    if view.get::<Reboot>(CLUSTER_KEY).is_some_and(Reboot::is_open) {
+        return Err(UpgradeError::RebootInProgress);
+    }
     let Some(in_progress) = in_progress else { return Ok(()) };
     Err(UpgradeError::LockHeld { hostname: hostname(view, in_progress) })
 }

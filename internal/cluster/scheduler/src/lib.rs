@@ -9,6 +9,7 @@
 //! - [`intent`]: turns a user request into a transaction, or rejects it with an error.
 //! - [`NodeOperations`], [`evaluate_liveness`] and [`membership_step`]: node drains and removals, node liveness, and Raft
 //!   membership.
+//! - [`reboot`]: the steps of a rolling reboot.
 //!
 //! The header of `rollout.rs` describes rollouts end to end, including the roles of each node's container manager
 //! (`jaco-runtime`) and the API.
@@ -75,6 +76,7 @@ mod placement;
 mod plan;
 pub mod previews;
 mod rebalancer;
+pub mod reboot;
 mod rejection;
 mod resources;
 mod rollout;

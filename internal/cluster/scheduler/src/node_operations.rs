@@ -134,7 +134,7 @@ impl NodeOperations {
 }
 
 /// Returns a measure of the remaining work. A drain does not wait for replicas that cannot be rescheduled.
-fn remaining(view: &View, operation: &NodeOperation) -> usize {
+pub(crate) fn remaining(view: &View, operation: &NodeOperation) -> usize {
     let unmovable = match operation.kind {
         NodeOperationKind::Drain => crate::unmovable_replicas(view, operation.node),
         NodeOperationKind::Remove => BTreeMap::new(),
@@ -144,6 +144,20 @@ fn remaining(view: &View, operation: &NodeOperation) -> usize {
         .chain(&operation.replicas)
         .filter(|id| !unmovable.contains_key(*id))
         .count()
+}
+
+/// Ends the drain of a node. A cordon stays.
+pub(crate) fn end_drain(transaction: &mut Transaction, view: &View, node: NodeId) {
+    let key = node.to_string();
+    transaction.check_unchanged::<NodeOperation>(key.clone(), view.version::<NodeOperation>(&key));
+    transaction.delete::<NodeOperation>(key.clone());
+    if let Some(status) = view.get::<NodeStatus>(&key)
+        && matches!(status.state, NodeState::Draining | NodeState::DrainTimeout)
+    {
+        transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
+        // The node itself reports when it is ready.
+        transaction.put(NodeStatus { state: NodeState::Joining, ..status.clone() });
+    }
 }
 
 fn begin(view: &View, term: u64, operation: &NodeOperation) -> Transaction {

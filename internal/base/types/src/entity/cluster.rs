@@ -107,7 +107,7 @@ impl ClusterMeta {
     /// with the newer keys in [`NodeStatus::details`] that [`crate::NodeConditions`] reads. A lower-level node would
     /// never clear those keys.
     pub const CONDITIONS_LEVEL: u32 = 8;
-    /// First feature level with floating IPs and managed DNS records.
+    /// First feature level with floating IPs, managed DNS records and rolling reboots.
     pub const FAILOVER_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::CONDITIONS_LEVEL`].

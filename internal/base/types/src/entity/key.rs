@@ -114,6 +114,8 @@ pub enum Kind {
     DnsZone = 51,
     /// [`DnsName`].
     DnsName = 52,
+    /// [`Reboot`].
+    Reboot = 53,
 }
 
 /// A record type in the store.
@@ -254,6 +256,7 @@ entities! {
     FloatingIp, |record| record.address.to_string();
     DnsZone, |record| record.name.to_string();
     DnsName, |record| record.name.to_string();
+    Reboot, |_record| CLUSTER_KEY.to_owned();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

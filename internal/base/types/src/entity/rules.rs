@@ -33,6 +33,8 @@ pub enum Component {
     Sandboxes,
     /// Each node's tasks for floating IPs and managed DNS records.
     Failover,
+    /// Each node's control loop for rolling reboots.
+    Reboot,
 }
 
 /// Which clients may read the raw records of a kind.
@@ -96,6 +98,7 @@ impl Kind {
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Component::Upgrade]),
+            Kind::Reboot => (Admin, Hidden, &[Component::Reboot]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -163,6 +166,7 @@ impl Entity {
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
+            | Entity::Reboot(_)
             | Entity::LatePin(_)
             | Entity::PushedImage(_)
             | Entity::BackupSettings(_)
@@ -224,6 +228,7 @@ impl Entity {
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
+            | Entity::Reboot(_)
             | Entity::PushedImage(_)
             | Entity::BackupSettings(_)
             | Entity::AlertTarget(_)

@@ -123,6 +123,8 @@ pub(crate) enum UpgradeError {
          minutes"
     )]
     LockHeld { hostname: String },
+    #[error("nodes are being rebooted; retry when `jaco node reboot` has finished")]
+    RebootInProgress,
     #[error("this upgrade lost the upgrade lock; start it again")]
     LockLost,
 }
@@ -133,7 +135,7 @@ impl From<UpgradeError> for UserError {
         match &error {
             UpgradeError::NotSupported => with_code(ErrorCode::VersionIncompatible),
             UpgradeError::LockHeld { hostname } => with_code(ErrorCode::Conflict).with("hostname", hostname),
-            UpgradeError::LockLost => with_code(ErrorCode::Conflict),
+            UpgradeError::LockLost | UpgradeError::RebootInProgress => with_code(ErrorCode::Conflict),
         }
     }
 }

@@ -29,6 +29,8 @@ pub(crate) enum WriteRejection {
     ForeignPush(String),
     #[error("{0:?} can log in to the dashboard only as itself")]
     ForeignLogin(String),
+    #[error("{0} is not a privileged admin, and may not reboot nodes")]
+    UnprivilegedReboot(String),
     #[error("{}", .0.message)]
     HostAccess(UserError),
 }

@@ -5,7 +5,7 @@
 use jaco_state::View;
 use jaco_types::{
     AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, FloatingIp, Kind, LatePin, MeshPeer, Node,
-    NodeId, NodeMark, Preview, PushedImage, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
+    NodeId, NodeMark, Preview, PushedImage, Reboot, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
 };
 
 use super::Change;
@@ -17,6 +17,7 @@ use super::Change;
 /// - the image digest that a service's first pull resolved (`LatePin`)
 /// - the termination of its sandboxes
 /// - whether it can hold a floating IP, and the state of those that it holds
+/// - its progress in a rolling reboot
 /// - the release of its exclusive slots (the lock records of replicas that must never run twice)
 pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let own_key = || change.key == sender.to_string();
@@ -42,6 +43,7 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
         },
         Kind::FloatingIp => is_own_floating_ip_update(view, sender, change),
+        Kind::Reboot => is_own_reboot_update(view, sender, change),
         Kind::ExclusiveSlot => releases_own_slot(view, sender, change),
         Kind::ClusterMeta
         | Kind::Node
@@ -132,6 +134,14 @@ fn is_own_floating_ip_update(view: &View, sender: NodeId, change: &Change<'_>) -
         allowed.previous = None;
     }
     *put == allowed && before.candidates.symmetric_difference(&put.candidates).all(|node| *node == sender)
+}
+
+/// The node that is being rebooted may report its boot ID, its boot or a failure. It may not start another node's reboot.
+fn is_own_reboot_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
+    let Some((before, put)) = view.get::<Reboot>(change.key).zip(change.put::<Reboot>()) else { return false };
+    let Reboot { step, boot_id, owns_drain, message, .. } = put.clone();
+    let is_current = before.is_open() && before.current() == view.hostname(sender);
+    is_current && *put == Reboot { step, boot_id, owns_drain, message, ..before.clone() }
 }
 
 fn releases_own_slot(view: &View, sender: NodeId, change: &Change<'_>) -> bool {

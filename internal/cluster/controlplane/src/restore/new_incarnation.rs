@@ -206,6 +206,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<NodeStatus>(&mut transaction, view, |record| record.id != local_node);
     delete_all::<jaco_types::HostPaths>(&mut transaction, view, |_| true);
     delete_all::<jaco_types::Upgrade>(&mut transaction, view, |_| true);
+    delete_all::<jaco_types::Reboot>(&mut transaction, view, |_| true);
     // The new data directory has no sequence number (the counter that reveals a restore from a disk snapshot). Reset
     // the recorded one, or the node would appear to be restored from a snapshot. Data that awaits
     // `jaco node accept-data` keeps waiting.

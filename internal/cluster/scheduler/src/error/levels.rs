@@ -39,6 +39,8 @@ pub(crate) enum MissingFeature {
     Previews,
     #[error("a node runs a version that does not support sandboxes; upgrade all nodes first")]
     Sandboxes,
+    #[error("a node runs a version that does not support `jaco node reboot`; upgrade all nodes first")]
+    Reboots,
     /// Only a warning.
     #[error(
         "`restart` in `depends_on` of {} has no effect yet; upgrade all nodes and apply again",

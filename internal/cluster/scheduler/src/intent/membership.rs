@@ -8,7 +8,7 @@ use jaco_types::{
 };
 
 use crate::error::NodeError;
-use crate::node_operations::{assigned_replicas, check_drain, check_stopped_data};
+use crate::node_operations::{assigned_replicas, check_drain, check_stopped_data, end_drain};
 
 /// Requests that a node be drained, or drained and removed. A repeated request continues the operation in progress. It
 /// may add `force` or turn a drain into a removal.
@@ -147,16 +147,7 @@ pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transac
     if operation.kind == NodeOperationKind::Remove && !operation.timed_out {
         return Err(NodeError::BeingRemoved(hostname.clone()).into());
     }
-    transaction.check_unchanged::<NodeOperation>(key.clone(), view.version::<NodeOperation>(&key));
-    transaction.delete::<NodeOperation>(key.clone());
-
-    if let Some(status) = view.get::<NodeStatus>(&key)
-        && matches!(status.state, NodeState::Draining | NodeState::DrainTimeout)
-    {
-        transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
-        // The node itself reports when it is ready.
-        transaction.put(NodeStatus { state: NodeState::Joining, ..status.clone() });
-    }
+    end_drain(&mut transaction, view, node.id);
     Ok(transaction)
 }
 

@@ -72,6 +72,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::FloatingIp
         | Kind::DnsZone
         | Kind::DnsName
+        | Kind::Reboot
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

@@ -1,0 +1,222 @@
+//! Tests the steps of a rolling reboot in a cluster whose nodes `a`, `b` and `c` all vote.
+
+use jaco_state::Store;
+use jaco_testkit::{
+    TestStore, cluster_meta, cluster_store, deployed, deployment_spec, hostname, ready_node, replica_desired,
+    replica_observed, service,
+};
+use jaco_types::{ClusterMeta, ErrorCode, Reschedule, ServiceSpec};
+
+use super::RebootStep::{Canceled, Checking, Draining, Failed, Rebooting, Recovering, Succeeded};
+use super::*;
+
+const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// `shop/db` cannot leave node `a`. `shop/web` is there too, and can.
+struct Rig {
+    cluster: TestStore,
+    planner: RebootPlanner,
+    now: Duration,
+    db: ReplicaDesired,
+    web: ReplicaDesired,
+}
+
+fn request(hostnames: &[&str]) -> RebootRequest {
+    let hostnames = hostnames.iter().map(|name| hostname(name)).collect();
+    RebootRequest {
+        hostnames,
+        allow_quorum_loss: false,
+        voters: VOTERS.into(),
+        last: Vec::new(),
+        identity: "admin".into(),
+    }
+}
+
+impl Rig {
+    fn new() -> Rig {
+        let pinned = ServiceSpec { reschedule: Reschedule::Never, ..service("db:1", 1) };
+        let shop = deployed(deployment_spec("shop", [("db", pinned), ("web", service("web:1", 1))]));
+        let [db, web] = ["db", "web"].map(|name| replica_desired(&shop.revision, name, 0, &ready_node(1, "a").node));
+        let rig =
+            Rig { cluster: cluster_store(&["a", "b", "c"]), planner: Default::default(), now: Duration::ZERO, db, web };
+        rig.write(|transaction| {
+            shop.put_into(
+                transaction.put(ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..cluster_meta() }),
+            );
+        });
+        [&rig.db, &rig.web].into_iter().for_each(|replica| rig.observe(replica, ReplicaState::Running));
+        rig
+    }
+
+    fn write(&self, fill: impl FnOnce(&mut Transaction)) {
+        self.cluster.write(fill).unwrap();
+    }
+
+    fn observe(&self, replica: &ReplicaDesired, state: ReplicaState) {
+        self.write(|transaction| _ = transaction.put(replica.clone()).put(replica_observed(replica, state)));
+    }
+
+    fn set_state(&self, id: u64, state: NodeState) {
+        self.write(|transaction| _ = transaction.put(NodeStatus { state, ..ready_node(id, "n").status }));
+    }
+
+    fn start(&self, request: &RebootRequest) -> Result<Reboot, UserError> {
+        let (reboot, transaction) = request.plan(&self.cluster.view())?;
+        self.cluster.commit(transaction).unwrap();
+        Ok(reboot)
+    }
+
+    fn reboot(&self) -> Reboot {
+        self.cluster.view().get::<Reboot>(CLUSTER_KEY).unwrap().clone()
+    }
+
+    fn is_drained(&self, id: u64) -> bool {
+        self.cluster.view().get::<NodeOperation>(&NodeId(id).to_string()).is_some()
+    }
+
+    /// Runs the leader for this many seconds, and returns the step.
+    fn run(&mut self, seconds: u64) -> RebootStep {
+        for _ in 0..seconds {
+            let view = self.cluster.view();
+            if let Some(transaction) = self.planner.pass(&view, view.term(), &VOTERS, self.now) {
+                self.cluster.commit(transaction).unwrap();
+            }
+            self.now += Duration::from_secs(1);
+        }
+        self.reboot().step
+    }
+
+    /// Lets the current node report its boot ID, and runs the leader.
+    fn check(&mut self) -> RebootStep {
+        let reboot = Reboot { boot_id: "first".into(), ..self.reboot() };
+        self.write(|transaction| _ = transaction.put(reboot));
+        self.run(3)
+    }
+
+    /// Moves `shop/web` to node `b`, as the scheduler would.
+    fn move_web(&self, state: ReplicaState) {
+        self.observe(&ReplicaDesired { node: NodeId(2), hostname: hostname("b"), ..self.web.clone() }, state);
+        let operation = self.cluster.view().get::<NodeOperation>(&NodeId(1).to_string()).unwrap().clone();
+        self.write(|transaction| {
+            _ = transaction.put(NodeOperation { replicas: vec![self.db.id.clone()], ..operation })
+        });
+    }
+
+    fn boot(&mut self) {
+        let reboot = Reboot { step: Recovering, ..self.reboot() };
+        self.write(|transaction| _ = transaction.put(reboot));
+        self.run(1);
+    }
+
+    fn awaited(&self) -> String {
+        awaited(&self.cluster.view(), &self.reboot()).unwrap()
+    }
+}
+
+#[test]
+fn a_node_is_drained_before_its_reboot_and_healthy_before_the_next_node() {
+    let mut rig = Rig::new();
+    rig.start(&request(&["a", "c"])).unwrap();
+    assert_eq!((rig.run(5), rig.is_drained(1)), (Checking, false));
+    assert_eq!((rig.check(), rig.awaited()), (Draining, "its replicas to move to other nodes".into()));
+    rig.move_web(ReplicaState::Pulling);
+    assert_eq!((rig.run(60), rig.awaited()), (Draining, "shop/web to become healthy".into()));
+    rig.move_web(ReplicaState::Running);
+    assert_eq!(rig.run(60), Rebooting);
+    rig.boot();
+    assert_eq!((rig.is_drained(1), rig.awaited()), (false, "the node to become ready".into()));
+    rig.set_state(1, NodeState::Ready);
+    assert_eq!(rig.run(5), Recovering, "the report that the database runs is from before the reboot");
+    rig.observe(&rig.db, ReplicaState::Degraded);
+    assert_eq!((rig.run(60), rig.is_drained(3)), (Recovering, false));
+    rig.observe(&rig.db, ReplicaState::Running);
+    assert_eq!((rig.run(12), rig.reboot().current()), (Checking, Some(&hostname("c"))));
+    assert_eq!(rig.check(), Rebooting);
+    rig.boot();
+    rig.set_state(3, NodeState::Ready);
+    assert_eq!((rig.run(12), rig.reboot().completed), (Succeeded, 2));
+}
+
+#[test]
+fn the_preview_names_only_what_cannot_move() {
+    let view = Rig::new().cluster.view();
+    let paused = ("shop/db".to_owned(), "pauses, because it has `reschedule: never`".to_owned());
+    assert_eq!(interruptions(&view, &hostname("a")), [paused].into());
+    assert!(interruptions(&view, &hostname("b")).is_empty());
+}
+
+#[test]
+fn the_quorum_is_checked_at_the_request_and_again_before_the_reboot() {
+    let mut rig = Rig::new();
+    rig.set_state(3, NodeState::Down);
+    assert!(rig.start(&request(&["a"])).unwrap_err().message.contains("--allow-quorum-loss"));
+    assert!(RebootRequest { allow_quorum_loss: true, ..request(&["a"]) }.plan(&rig.cluster.view()).is_ok());
+    assert!(rig.start(&request(&["c"])).unwrap_err().message.contains("not responding"));
+    rig.set_state(3, NodeState::Ready);
+    rig.start(&request(&["a", "b"])).unwrap();
+    assert_eq!(rig.check(), Draining);
+    rig.set_state(3, NodeState::Unreachable);
+    rig.move_web(ReplicaState::Running);
+    assert_eq!((rig.run(2), rig.is_drained(1), rig.is_drained(2)), (Failed, false, false));
+    assert!(rig.reboot().message.contains("only 1 of 3"));
+}
+
+#[test]
+fn a_node_that_does_not_return_stops_the_reboot_and_stays_drained() {
+    let mut rig = Rig::new();
+    rig.start(&request(&["c", "b"])).unwrap();
+    assert_eq!((rig.check(), rig.run(1100)), (Rebooting, Rebooting));
+    assert_eq!((rig.run(200), rig.is_drained(3), rig.is_drained(2)), (Failed, true, false));
+    assert!(rig.reboot().message.contains("jaco node uncordon c"));
+    rig.cluster.commit(cancel(&rig.cluster.view(), "admin").unwrap()).unwrap();
+    assert_eq!((rig.reboot().step, cancel(&rig.cluster.view(), "admin").is_err()), (Canceled, true));
+}
+
+#[test]
+fn an_earlier_drain_and_an_earlier_failure_are_left_as_they_are() {
+    let mut rig = Rig::new();
+    rig.observe(&rig.web, ReplicaState::Failed);
+    let drain =
+        request_node_operation(&rig.cluster.view(), &hostname("c"), NodeOperationKind::Drain, false, 1, "admin");
+    rig.cluster.commit(drain.unwrap()).unwrap();
+    assert_eq!(rig.start(&request(&["c"])).unwrap().ignored_services, ["shop/web".to_owned()].into());
+    assert_eq!(rig.check(), Rebooting);
+    rig.boot();
+    assert_eq!((rig.run(12), rig.is_drained(3)), (Succeeded, true));
+}
+
+#[test]
+fn a_node_reboots_only_after_its_floating_ip_has_moved_and_its_dns_record_has_expired() {
+    let mut rig = Rig::new();
+    let new = FloatingIp::new([192, 0, 2, 100].into(), String::new(), String::new());
+    let ip = FloatingIp { candidates: VOTERS.into(), holder: Some(NodeId(3)), is_active: true, ..new };
+    let mut name = DnsName {
+        name: jaco_types::Domain::new("example.org").unwrap(),
+        ttl: 60,
+        addresses: dns_addresses(&rig.cluster.view()).into_keys().collect(),
+        foreign_addresses: [].into(),
+        failure: None,
+        is_paused: false,
+    };
+    rig.write(|transaction| _ = transaction.put(ip.clone()).put(name.clone()));
+    rig.start(&request(&["c"])).unwrap();
+    rig.check();
+    rig.write(|transaction| _ = transaction.put(ip.moved_to(NodeId(1))));
+    assert_eq!((rig.run(100), rig.awaited()), (Draining, "floating IP 192.0.2.100 to move".into()));
+    rig.write(|transaction| _ = transaction.put(FloatingIp { holder: Some(NodeId(1)), ..ip }));
+    assert_eq!((rig.run(100), rig.awaited()), (Draining, "its address to be removed from example.org".into()));
+    name.addresses.retain(|address| dns_addresses(&rig.cluster.view())[address] != NodeId(3));
+    rig.write(|transaction| _ = transaction.put(name));
+    assert_eq!((rig.run(59), rig.run(3)), (Draining, Rebooting));
+}
+
+#[test]
+fn one_reboot_runs_at_a_time_and_a_cancellation_ends_its_drain() {
+    let mut rig = Rig::new();
+    let all = rig.start(&RebootRequest { last: vec![NodeId(3), NodeId(2)], ..request(&[]) }).unwrap();
+    assert_eq!(all.nodes, ["a", "c", "b"].map(hostname));
+    assert_eq!(rig.start(&request(&["b"])).unwrap_err().code, ErrorCode::Conflict);
+    assert_eq!((rig.check(), rig.is_drained(1)), (Draining, true));
+    rig.cluster.commit(cancel(&rig.cluster.view(), "admin").unwrap()).unwrap();
+    assert_eq!((rig.run(60), rig.is_drained(1)), (Canceled, false));
+}
