@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/networks.proto",
         "jaco/v1/node.proto",
         "jaco/v1/projects.proto",
+        "jaco/v1/reboots.proto",
         "jaco/v1/sandboxes.proto",
         "jaco/v1/scheduling.proto",
         "jaco/v1/tokens.proto",

@@ -33,6 +33,7 @@ mod node_record;
 mod other_nodes;
 mod previews;
 mod proxies;
+mod reboot;
 mod recover;
 #[cfg(test)]
 mod released;

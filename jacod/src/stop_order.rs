@@ -1,7 +1,7 @@
 //! Defines the names of the daemon's tasks, and the order in which they stop.
 
 use jaco_certificates::ISSUER;
-use jaco_controlplane::{CERTIFICATE_LOOP, DATA_KEY_LOOP, LEADER_LOOPS, UPGRADES_LOOP};
+use jaco_controlplane::{CERTIFICATE_LOOP, DATA_KEY_LOOP, LEADER_LOOPS, REBOOTS_LOOP, UPGRADES_LOOP};
 use jaco_network::NETWORK_LOOPS;
 
 /// The task that reconciles desired replicas with deployments.
@@ -43,6 +43,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
         SANDBOXES,
         DEMAND,
         UPGRADES_LOOP,
+        REBOOTS_LOOP,
         FREED_MEMORY,
         FAILED_REQUESTS,
         crate::usage_history::USAGE_HISTORY,

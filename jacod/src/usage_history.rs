@@ -37,6 +37,7 @@ pub(crate) struct Sampler {
     pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) engine: Arc<DockerEngine>,
     pub(crate) data_dir: PathBuf,
+    pub(crate) reboot_socket: crate::reboot::RebootSocket,
 }
 
 impl Sampler {
@@ -98,7 +99,14 @@ impl Sampler {
             let disks;
             (disks, disk_watches) = recorded.await.unwrap_or_default();
             let (routes, ignored_limits) = (recent_responses.report(end_ms), Vec::from_iter(ignored_limits));
-            self.node_health.send_replace(v1::Vitals { disks, routes, ignored_limits, ..Default::default() });
+            let reboot_reason = self.reboot_socket.pending_reason().unwrap_or_default();
+            self.node_health.send_replace(v1::Vitals {
+                disks,
+                routes,
+                ignored_limits,
+                reboot_reason,
+                ..Default::default()
+            });
         }
     }
 

@@ -74,6 +74,8 @@ fn install(prefix: &str, libraries: &str) {
         "jaco-guard.socket",
         "jaco-network.service",
         "jaco-network.socket",
+        "jaco-reboot.service",
+        "jaco-reboot.socket",
         "jaco-upgrade.service",
         "jaco-upgrade.socket",
     ];
@@ -95,7 +97,7 @@ fn install(prefix: &str, libraries: &str) {
         ("jaco-network.service", "jacod network-helper"),
         ("jaco-upgrade.service", "jaco upgrade-helper"),
     ];
-    for unit in units.iter().filter(|unit| unit.ends_with(".service")) {
+    for unit in units.iter().filter(|unit| unit.ends_with(".service") && **unit != "jaco-reboot.service") {
         let (_, command) = commands.iter().find(|(name, _)| name == unit).expect("every service has its command");
         let text = fs::read_to_string(tree.join(&libraries[1..]).join("systemd/system").join(unit)).unwrap();
         let start = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();

@@ -1,8 +1,9 @@
-//! Implements `node`, which joins, lists, drains and removes nodes, and shows daemon status.
+//! Implements `node`, which joins, lists, drains, reboots and removes nodes, and shows daemon status.
 
 mod drain;
 mod join;
 mod label;
+mod reboot;
 mod remove;
 
 use std::time::Duration;
@@ -75,6 +76,8 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Drain and reboot nodes, one at a time.
+    Reboot(reboot::Arguments),
     /// Drain a node and remove it from the cluster.
     Remove {
         /// The node.
@@ -174,6 +177,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT_TIMEOUT)).await?;
             invocation.printer().show(&Uncordoned { hostname: response.hostname, schedulable: true })
         }
+        Command::Reboot(arguments) => reboot::run(arguments, invocation).await,
         Command::Label { hostname, changes } => label::run(hostname, changes, invocation).await,
         Command::Remove { hostname, force, no_wait } => {
             remove::run(hostname, DrainOptions { force: *force, waits: !no_wait }, invocation).await

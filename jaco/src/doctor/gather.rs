@@ -26,13 +26,15 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORD_BYTES: usize = 1024;
 
 /// The units that a package installs.
-const UNITS: [&str; 10] = [
+const UNITS: [&str; 12] = [
     "jaco-data-plane.socket",
     "jaco-data-plane@.service",
     "jaco-guard.service",
     "jaco-guard.socket",
     "jaco-network.service",
     "jaco-network.socket",
+    "jaco-reboot.service",
+    "jaco-reboot.socket",
     "jaco-upgrade.service",
     "jaco-upgrade.socket",
     "jaco.service",

@@ -131,6 +131,8 @@ calls! {
     get_upgrade = upgrades::GET(GetUpgradeRequest) -> GetUpgradeResponse, Read;
     /// Lists floating IPs and managed DNS records.
     failover_list = failover::LIST(ListRequest) -> FailoverStatus, Read;
+    /// Returns the latest rolling reboot.
+    reboot_get = reboots::GET(GetRebootRequest) -> Reboot, Read;
     /// Lists alert targets, firing alerts and silences.
     alert_list = alerts::LIST(ListRequest) -> AlertList, Read;
     /// Sends a test notification to alert targets.
@@ -211,6 +213,10 @@ changes! {
     issue_join_token = cluster::ISSUE_JOIN_TOKEN(IssueJoinTokenRequest) -> IssueJoinTokenResponse;
     /// Starts draining a node. [`Client::node_progress`] reports the progress.
     node_drain = cluster::NODE_DRAIN(NodeDrainRequest) -> NodeOperationResponse;
+    /// Starts a rolling reboot, or previews one.
+    reboot_start = reboots::START(StartRebootRequest) -> Reboot;
+    /// Ends a rolling reboot.
+    reboot_cancel = reboots::CANCEL(CancelRebootRequest) -> Reboot;
     /// Makes a node schedulable again.
     node_uncordon = cluster::NODE_UNCORDON(NodeUncordonRequest) -> NodeOperationResponse;
     /// Allows the replicas of a node restored from a snapshot to start with the node's current data.

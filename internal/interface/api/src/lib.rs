@@ -44,6 +44,7 @@ mod peer_service;
 mod pins;
 mod read;
 mod readdress;
+mod reboots;
 mod redact;
 mod render;
 mod renewal;

@@ -21,6 +21,7 @@ use jaco_proto::v1::monitoring_server::MonitoringServer;
 use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_labels_server::NodeLabelsServer;
 use jaco_proto::v1::node_server::NodeServer;
+use jaco_proto::v1::reboots_server::RebootsServer;
 use jaco_proto::v1::registry_server::RegistryServer;
 use jaco_proto::v1::sandboxes_server::SandboxesServer;
 use jaco_proto::v1::scheduler_server::SchedulerServer;
@@ -118,6 +119,7 @@ pub(crate) fn services(api: &Api) -> Routes {
         WatchServer::new(api.clone()).max_decoding_message_size(max_bytes).max_encoding_message_size(usize::MAX);
     Routes::default()
         .add_service(UpgradesServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(RebootsServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(deploy)

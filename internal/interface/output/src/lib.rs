@@ -35,6 +35,7 @@ pub mod preview;
 pub mod printable;
 pub mod problem;
 pub mod quantity;
+pub mod reboot;
 pub mod remark;
 pub mod replica;
 pub mod replica_detail;

@@ -25,12 +25,15 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::JobFailed
         | Kind::MemoryKill
         | Kind::RouteErrors
-        | Kind::FloatingIp => 30,
+        | Kind::FloatingIp
+        | Kind::RebootFailed => 30,
         // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
         Kind::SandboxTemplate | Kind::DnsRecords => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
+        // Updates are routine, so only a reboot that has been forgotten deserves an alert.
+        Kind::RebootRequired => 7 * 24 * 3600,
     })
 }
 
@@ -57,6 +60,8 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::Backup
             | Kind::LogExport
             | Kind::SandboxTemplate
+            | Kind::RebootFailed
+            | Kind::RebootRequired
             | Kind::DnsRecords
             | Kind::FloatingIp
             | Kind::AlertTarget,

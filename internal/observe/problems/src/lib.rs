@@ -21,6 +21,7 @@ mod failover;
 mod node_health;
 mod nodes;
 mod problem;
+mod reboots;
 mod replicas;
 mod routes;
 mod sandboxes;
@@ -79,6 +80,7 @@ pub fn find(view: &View, inputs: &DetectionInputs, selection: Selection<'_>) -> 
     if !selection.is_scoped {
         problems.extend(alert_targets::find(view));
         problems.extend(failover::find(view));
+        problems.extend(reboots::find(view, inputs));
     }
     if selection.deployment.is_some() {
         let is_in_selection =

@@ -60,6 +60,10 @@ kinds! {
     RouteErrors = "route_errors",
     /// A domain has no certificate, or its certificate is not being renewed.
     Certificate = "certificate",
+    /// A rolling reboot stopped at a failure.
+    RebootFailed = "reboot_failed",
+    /// A node has updates that take effect only after a reboot.
+    RebootRequired = "reboot_required",
     /// Backups are failing, overdue or paused.
     Backup = "backup",
     /// A node's logs are not reaching the `log_export` server.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_certificates::{Issuer, Staging};
-use jaco_controlplane::{LeaderLoops, spawn_upgrade_loop};
+use jaco_controlplane::{LeaderLoops, spawn_reboot_loop, spawn_upgrade_loop};
 use jaco_failover::Hook;
 use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
@@ -13,6 +13,7 @@ use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
 use crate::certificates::IssuerEnvironment;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
+use crate::reboot::RebootSocket;
 use crate::stop_order::{ALERTS, AUTHORITY, FAILOVER, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
 use crate::{allocator, backups, builds, failed_requests, files, images, previews, sandboxes, stored_logs};
 
@@ -68,6 +69,7 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     backups::spawn(supervisor, &cluster.backups);
     sandboxes::spawn(supervisor, &cluster.sandboxes);
     let raft = Arc::new(base.replicated_store.clone());
+    spawn_reboot_loop(supervisor, Arc::clone(store), raft.clone(), base.node, RebootSocket::of(config));
     LeaderLoops::new(Arc::clone(store), control_plane.sessions.clone(), raft).spawn(supervisor);
 }
 
@@ -189,6 +191,7 @@ fn spawn_usage_history(Parts { base, workload, data, frontend, monitoring, .. }:
         data_plane: Arc::clone(&frontend.data_plane),
         engine: base.config.engine(),
         data_dir: base.config.data_dir.clone(),
+        reboot_socket: RebootSocket::of(&base.config),
     };
     sampler.spawn(&base.supervisor);
 }

@@ -111,16 +111,11 @@ fn failover(status: &v1::FailoverStatus) -> Markup {
         _ => state(Tone::Bad, word),
     };
     let floating_ip = |ip: &v1::FloatingIp| Row {
-        cells: [text(&ip.address), badge(&ip.state), text(&ip.hostname), text(&ip.candidates.join(", "))],
+        cells: [text(&ip.address), badge(&ip.state), text(&ip.hostname), text(ip.candidates.join(", "))],
         note: note(&ip.failure),
     };
     let dns_name = |name: &v1::DnsName| Row {
-        cells: [
-            text(&name.name),
-            badge(&name.state),
-            text(&name.addresses.join(", ")),
-            text(&format!("{} s", name.ttl)),
-        ],
+        cells: [text(&name.name), badge(&name.state), text(name.addresses.join(", ")), text(format!("{} s", name.ttl))],
         note: note(&name.failure),
     };
     html! {

@@ -98,6 +98,8 @@ fn every_call_that_writes_requires_a_quorum() {
         "Networks/Create",
         "Networks/Remove",
         "NodeLabels/Change",
+        "Reboots/Cancel",
+        "Reboots/Start",
         "Registry/Login",
         "Registry/Logout",
         "Sandboxes/Create",

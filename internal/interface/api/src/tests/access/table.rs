@@ -125,6 +125,9 @@ Node/SetLogLevel        yes    -      -        yes   -    -        -
 Node/Status             yes    yes    yes      yes   -    -        yes
 NodeLabels/Change       yes    -      -        yes   -    -        -
 NodeLabels/Get          yes    yes    yes      yes   -    -        yes
+Reboots/Cancel          yes    -      -        yes   -    -        -
+Reboots/Get             yes    yes    yes      yes   -    -        yes
+Reboots/Start           yes    -      -        yes   -    -        -
 Registry/List           yes    yes    yes      yes   -    -        yes
 Registry/Login          yes    -      -        yes   -    -        -
 Registry/Logout         yes    -      -        yes   -    -        -
