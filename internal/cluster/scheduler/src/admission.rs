@@ -46,8 +46,8 @@ pub(crate) fn excluded<'a>(
     for key in service.container.volumes() {
         let copies =
             Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
-        // If the current copy is being abandoned, treat the copies that belong to no replica as outdated, because this
-        // pass marks them as such.
+        // If the current copy is being abandoned (replaced by another copy or an empty volume), treat the copies that
+        // belong to no replica as outdated, because this pass marks them as such.
         let is_abandoned = service.reschedule != Reschedule::Always
             && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.abandons_volumes(copy.node));
         let outdated = copies.iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy)));

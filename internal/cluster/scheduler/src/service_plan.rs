@@ -26,7 +26,7 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) has_leftovers: bool,
     /// The configured replica count, or `None` for a global service.
     pub(crate) desired_replicas: Option<u32>,
-    /// The nodes whose data is abandoned in this pass, by the index of the replica that leaves.
+    /// The nodes that a replica leaves in this pass without its data, by the index of that replica.
     pub(crate) abandoned_data: BTreeMap<u32, NodeId>,
     /// Whether a standby replica or a spread rebalancing move is currently impossible, but a change elsewhere may make
     /// it possible.

@@ -14,8 +14,8 @@ use crate::ownership::{Labels, has_label};
 /// An unresponsive node must not delay the backups of the others for longer than this.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the labels. The volumes of an unresponsive node are backed up according to their records, without a creator
-/// tag.
+/// Returns the labels. The volumes of an unresponsive node are backed up according to their records, without the
+/// snapshot tag that names the creating deployment.
 pub(crate) async fn correct_records(backups: &Backups) -> Result<Labels, UserError> {
     let view = backups.current_view().await?;
     let should_query = |node: &&Node| {

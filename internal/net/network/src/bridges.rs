@@ -31,8 +31,8 @@ use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
 
-/// Maximum number of attempts to record a subnet. When the pool is nearly full, all nodes may compete for the same
-/// block.
+/// Maximum number of attempts to record a subnet. When the address pool (`ipam_pool`) is nearly full, all nodes may
+/// compete for the same free address range.
 const MAX_ALLOCATION_ATTEMPTS: u32 = 32;
 /// Maximum number of ranges that Docker may reject for one network before the attempt fails.
 const MAX_REJECTED_RANGES: usize = 8;

@@ -131,7 +131,7 @@ pub(crate) struct State {
     /// The read positions, by Docker container ID.
     #[prost(btree_map = "string, message", tag = "1")]
     pub(crate) positions: BTreeMap<String, Position>,
-    /// All lines below this sequence number were written to segments.
+    /// All lines below this sequence number were written to segments (the compressed files).
     #[prost(uint64, tag = "2")]
     pub(crate) sealed_next: u64,
     /// The lines that were deleted to free disk space.

@@ -73,8 +73,8 @@ impl Logs {
         }
     }
 
-    /// After a daemon start, assumes that the usual receiver already has all lines except those in the journals.
-    /// Otherwise new lines would queue behind all old ones.
+    /// After a daemon start, assumes that the usual receiver already has all lines except the newest ones, which are
+    /// still in each log stream's uncompressed journal file. Otherwise new lines would queue behind all old ones.
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
             Ok(Cursor::from_iter(

@@ -1,5 +1,12 @@
 //! Keeps all log files on a node, including its copies of other nodes' logs, within the quota and the retention period.
-//! Blocking.
+//! Blocks on disk I/O.
+//!
+//! The lines that one service prints on one node form a *log stream*, and each has a sequence number in it. New lines
+//! are appended to the stream's *journal*, a small uncompressed file. A full journal is compressed into a larger file,
+//! a *segment*, and old lines are deleted one segment at a time. See [`crate::log_stream`] for the files.
+//!
+//! A reader keeps a *cursor*: the next sequence number that it needs from each log stream. A container's *position* is
+//! how much of its Docker log has been stored.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,8 +82,8 @@ pub(crate) struct LineBatch {
     pub(crate) log_stream: LogStreamId,
     pub(crate) source: Arc<Source>,
     pub(crate) lines: Vec<LogLine>,
-    /// The start time of any gap among the lines: the timestamp of the container's last stored line, or else its start
-    /// time.
+    /// If `lines` contains a gap (a marker for missing lines), the time at which the gap starts: the timestamp of the
+    /// container's last stored line, or the container's start time if no line is stored yet.
     pub(crate) gap_since_ns: u64,
     /// The Docker container ID, and the container's position after these lines.
     pub(crate) position: Option<(String, Position)>,
@@ -86,7 +93,7 @@ pub(crate) struct Disk {
     options: Options,
     pub(crate) log_streams: BTreeMap<LogStreamId, LogStreamFiles>,
     /// The minimum sequence number for a new line: the daemon's start time in microseconds. This prevents reusing a
-    /// number if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
+    /// number if the disk lost its newest lines while another node's copy or a reader's cursor still refers to them.
     min_number: u64,
     /// Whether the disk had space for more lines when it was last measured.
     had_space: bool,
@@ -148,8 +155,8 @@ impl Disk {
         Ok(log_stream.next())
     }
 
-    /// Returns a log stream for writing, and frees space first if it needs a new journal. Disk usage grows only a
-    /// little between two journals.
+    /// Returns a log stream for writing. Frees space first if the stream is new, its journal is full, or the disk was
+    /// full at the last check. Checking on every write is unnecessary, because a journal holds only about 256 KiB.
     fn writable(&mut self, stream_id: &LogStreamId) -> io::Result<&mut LogStreamFiles> {
         if !self.had_space || self.log_streams.get(stream_id).is_none_or(LogStreamFiles::has_full_journal) {
             self.ensure_space()?;

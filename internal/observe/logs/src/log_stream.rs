@@ -2,7 +2,7 @@
 //!
 //! | File | Content |
 //! |---|---|
-//! | `journal` | The newest lines in arrival order, in uncompressed blocks. A line and its container's position are stored in one write, so a crash cannot separate them. |
+//! | `journal` | The newest lines in arrival order, in uncompressed blocks. A line and the read position in its container's Docker log are stored in one write, so a crash cannot separate them. |
 //! | `current` | Compressed blocks. A full journal becomes one such block, and is then replaced by a journal that contains only the state. |
 //! | `FIRST-NEXT-EARLIEST-LATEST` | A closed segment, named after its [`Span`] in hex. Lines are deleted one segment at a time. |
 //!

@@ -27,8 +27,8 @@ impl Logs {
     /// arrive at least as often while the search is running.
     ///
     /// Without `follow`, returns this node's own lines, and its copies of the lines of nodes that are not in
-    /// `answering`, in chronological order. The first message contains the cursor after them. With `follow`, returns
-    /// this node's lines after the request's cursor as they arrive.
+    /// `answering`, in chronological order. The first message contains the cursor after them (the next sequence number
+    /// to read in each log stream). With `follow`, returns this node's lines after the request's cursor as they arrive.
     ///
     /// Errors: `internal` if this node cannot access its log files; with `follow`, `disk_full` if it cannot store
     /// lines.

@@ -15,12 +15,12 @@ use crate::block::{self, Entry, Header, Span};
 
 const CORRUPT: &str = "a log file is corrupt";
 
-/// The replicas that have lines in a segment, once a search has read it.
+/// The replicas that have lines in a segment (a compressed log file), once a search has read it.
 pub(crate) type KnownReplicas = Arc<OnceLock<BTreeSet<String>>>;
 
 /// Where the bytes of a part are stored.
 pub(crate) enum Location {
-    /// A closed segment keeps its name until it is deleted.
+    /// A closed segment, which receives no more lines, keeps its name until it is deleted.
     Named(PathBuf, KnownReplicas),
     /// A file that is still being written, and will be renamed or replaced. This byte range never changes.
     Open(Arc<File>, Range<u64>),

@@ -84,8 +84,8 @@ impl Logs {
     }
 }
 
-/// Returns a segment's blocks with the texts redacted, and the number of matching lines, or `None` if nothing needs to
-/// change.
+/// Returns the blocks of a segment (a compressed log file) with the texts redacted, and the number of matching lines,
+/// or `None` if nothing needs to change.
 ///
 /// A corrupt block may also contain one of the texts, so it is replaced with a gap (a marker for missing lines).
 fn redact(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {

@@ -31,7 +31,7 @@ pub(crate) struct Query {
     pub(crate) since_ns: u64,
     until_ns: u64,
     revision: Option<u64>,
-    /// The selected output streams. Gaps are not listed, because they always match.
+    /// The selected output streams. Gaps (markers for missing lines) are not listed, because they always match.
     streams: Vec<LogStream>,
     text: Text,
     fields: Vec<v1::LogField>,

@@ -23,7 +23,8 @@ pub struct Subject {
 impl Logs {
     /// Stores lines from one output stream, at most a few hundred kilobytes in total.
     ///
-    /// Errors: `disk_full`, or `internal` for any other disk error. A gap is stored for the lines later.
+    /// Errors: `disk_full`, or `internal` for any other disk error. A gap (a marker for missing lines) is later stored
+    /// in their place.
     pub async fn record(&self, subject: Subject, lines: Vec<LogLine>) -> Result<(), UserError> {
         let (parts, Subject { deployment, service, replica, revision }) = (self.parts(), subject);
         let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };

@@ -59,8 +59,8 @@ pub(crate) fn line_to_wire(line: LogLine) -> v1::LogLine {
     }
 }
 
-/// Converts an entry to its API message. A gap for a whole service has no host, so it is attributed to the local node,
-/// whose files lack the lines.
+/// Converts an entry to its API message. A gap (a marker for missing lines) for a whole service has no host, so it is
+/// attributed to the local node, whose files lack the lines.
 pub(crate) fn entry_to_wire(log_stream: &LogStreamId, entry: Entry, local_host: &str) -> v1::LogLine {
     let Entry { number, source, line, .. } = entry;
     v1::LogLine {

@@ -50,7 +50,7 @@ impl Unread {
     }
 }
 
-/// Returns the blocks and gaps in a log file that may contain matching lines.
+/// Returns the blocks and gaps (markers for missing lines) in a log file that may contain matching lines.
 fn pieces(log_stream: &Arc<LogStreamId>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
     let unread = |piece: Piece| match piece {
         Piece::Gap(gap) => Some(Unread::line(log_stream, gap)),

@@ -86,7 +86,8 @@ impl Search {
                 client.send(Vec::new(), Some(opened.cursor.clone())).await;
                 let search = context.request.search.get_or_insert_default();
                 search.after = Some(v1::LogCursor { next: opened.cursor });
-                // Lines that are read directly from Docker have no cursor, so follow mode resumes them from this time.
+                // Lines that are read directly from Docker have no sequence numbers, so follow mode resumes them from
+                // this time.
                 search.from_ms = search.from_ms.max(Some(started_ms.max(last_ms.saturating_add(1))));
                 missing = opened.warned_nodes;
             }

@@ -142,8 +142,8 @@ impl Problem {
         format!("{}:{}", self.kind.as_str(), self.subject)
     }
 
-    /// Returns the ID of the root cause, or the problem's own ID if it has none. Symptoms of this problem use it as
-    /// their cause.
+    /// Returns the ID of the root cause, or the problem's own ID if it has none. Problems that result from this one use
+    /// it as their cause.
     pub fn root(&self) -> String {
         self.cause.clone().unwrap_or_else(|| self.id())
     }

@@ -51,7 +51,7 @@ impl Files {
         Ok(self.last_samples.insert(known))
     }
 
-    /// Returns the rows that the ring buffer holds for these slots.
+    /// Returns the rows that the ring buffer holds for these slots (time steps, numbered from the Unix epoch).
     pub(crate) fn read(&self, subject: &Subject, ring: RingBuffer, slots: Range<u64>) -> io::Result<Vec<(u64, Row)>> {
         let Some(file) = if_present(File::open(self.path(subject)))? else { return Ok(Vec::new()) };
         let row_bytes = Row::bytes(subject.kind.quantities().len());

@@ -25,7 +25,7 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
         return Err(HistoryError::BeyondRetention.into());
     }
     let ring = RING_BUFFERS.into_iter().find(|ring| now_ms - since_ms <= ring.length_ms()).unwrap_or(MONTH_RING);
-    // Round, so that request latency does not make a day one slot longer.
+    // Round, so that request latency does not make a day one slot (a time step of the ring buffer) longer.
     let slots = ((until_ms - since_ms + ring.slot_ms / 2) / ring.slot_ms).max(1);
     let slots_in_step = slots.div_ceil(request.points.into());
     let points = slots.div_ceil(slots_in_step);

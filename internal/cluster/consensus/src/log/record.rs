@@ -145,7 +145,8 @@ pub(crate) enum RecordKind {
     /// Marks the end of the segment. The log continues in the next one.
     #[prost(bool, tag = "7")]
     Seal(bool),
-    /// An empty record, written only for the durable offset in its frame header.
+    /// An empty record, written only for the durable offset (how much of the segment is known to be on disk) in its
+    /// frame header.
     #[prost(bool, tag = "8")]
     Marker(bool),
 }

@@ -2,8 +2,9 @@
 //!
 //! After a failed sync, Linux marks the unwritten pages as clean. Reads return them as if they were on disk, and the
 //! next sync writes nothing and succeeds. A new process cannot tell whether its predecessor had a failed sync, so every
-//! startup assumes that it did. All bytes after the highest recorded durable offset are rewritten exactly as they were
-//! read. A crash during the rewrite leaves either the old bytes or identical new ones.
+//! startup assumes that it did. All bytes after the highest recorded durable offset (how much of the segment is known
+//! to be on disk) are rewritten exactly as they were read. A crash during the rewrite leaves either the old bytes or
+//! identical new ones.
 
 use std::fs::File;
 use std::io;

@@ -240,8 +240,9 @@ impl Writer {
         result.is_err()
     }
 
-    /// Writes a record that carries the durable offset, and the committed index if it has changed. Without this record,
-    /// recovery would mistake later corruption before that offset for a torn write.
+    /// Writes a record that carries the durable offset (how much of the segment is known to be on disk), and the
+    /// committed index if it has changed. Without this record, recovery would mistake later corruption before that
+    /// offset for a torn write.
     fn write_marker(&mut self, sync: bool) -> io::Result<()> {
         let committed = self.unwritten_committed();
         if self.durable_offset == SEGMENT_HEADER && committed.is_none() {

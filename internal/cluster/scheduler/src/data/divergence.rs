@@ -4,7 +4,8 @@
 use jaco_state::View;
 use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};
 
-/// Returns the record of `copy` after it is abandoned. `backup_ms` is the time of the backup that replaces it, if any.
+/// Returns the record of `copy` after its replicas switch to other data. `backup_ms` is the time of the backup that
+/// replaces it, if any.
 pub(crate) fn diverged(view: &View, copy: &VolumeCopy, backup_ms: Option<u64>) -> VolumeCopy {
     let has_local_writes = copy.is_written && !copy.is_external();
     if !has_local_writes || !view.cluster().is_some_and(ClusterMeta::records_divergence) {

@@ -108,7 +108,8 @@ impl CopyEditor<'_> {
         }
     }
 
-    /// Whether a replica with this index has a copy that is not being abandoned.
+    /// Whether a replica with this index has a copy that is not being abandoned (replaced by another copy or an empty
+    /// volume).
     fn has_writer(&self, index: u32) -> bool {
         let unselected = self.unselected.iter().filter(|copy| copy.deployment == self.spec.name);
         let mut kept = self.copies.values().chain(unselected).filter(|copy| !self.cluster.abandons_volumes(copy.node));

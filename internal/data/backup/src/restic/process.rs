@@ -169,7 +169,8 @@ impl ResticProcess<'_> {
             let next = async {
                 let (kind, data) = self.frames.next().await?;
                 if let (Kind::Tunnel, Some(tunnel)) = (kind, &tunnel) {
-                    // The tunnel reports its own error if it stops accepting data.
+                    // The tunnel, which relays SFTP data to the node with the repository, reports its own error if it
+                    // stops accepting data.
                     drop(tunnel.send(RepositoryBytes { data: data.clone(), ..Default::default() }).await);
                 }
                 Ok::<_, UserError>((kind, data))

@@ -53,7 +53,8 @@ enum ReadOutcome {
 /// Why it is unknown which lines of the Docker log are stored.
 #[derive(Clone, Copy)]
 enum Uncertainty {
-    /// The journal lost its read positions. No line newer than `at_ns` had been stored when that happened.
+    /// The record of how far each container's Docker log had been read was lost. No line newer than `at_ns` had been
+    /// stored when that happened.
     PositionLost { at_ns: u64 },
     /// The last stored line is gone, and the timestamps do not show which lines followed it.
     ClockSetBack,
@@ -73,7 +74,7 @@ impl Reader {
         Reader { logs, handle, position: None, stalled_at: None }
     }
 
-    /// Returns a gap if the container was removed before its log was read to the end.
+    /// Returns a gap (a marker for missing lines) if the container was removed before its log was read to the end.
     pub(super) async fn run(mut self) -> Option<LineBatch> {
         let mut requests = self.handle.requests.subscribe();
         let mut delay = INITIAL_BACKOFF;

@@ -23,7 +23,7 @@ const RECORD_BYTES: usize = 80;
 pub(super) struct Batch {
     /// The request body, compressed with gzip, which every OTLP server must accept.
     pub(super) body: Vec<u8>,
-    /// The cursor after these lines, for their log streams.
+    /// For each log stream in this batch, the sequence number that follows these lines.
     pub(super) next: Cursor,
     pub(super) lines: usize,
     /// The approximate size before compression.

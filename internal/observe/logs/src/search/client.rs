@@ -10,13 +10,14 @@ use crate::shared_disk::Cursor;
 
 pub(super) struct Client {
     pub(super) outbox: Outbox,
-    /// Whether the client supports batches. Otherwise it receives one line per message, and no cursor.
+    /// Whether the client supports batches. Otherwise it receives one line per message, and no cursor from which to
+    /// resume.
     pub(super) supports_batches: bool,
     pub(super) deployment: String,
 }
 
 impl Client {
-    /// Sends gaps as warnings, so that scripts do not mistake them for container output.
+    /// Sends gaps (markers for missing lines) as warnings, so that scripts do not mistake them for container output.
     pub(super) async fn send(&self, lines: Vec<v1::LogLine>, cursor: Option<Cursor>) {
         let mut batch = Vec::with_capacity(lines.len());
         for line in lines {

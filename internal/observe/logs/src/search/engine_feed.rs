@@ -12,7 +12,8 @@ use super::SearchContext;
 use crate::block::{Candidate, Source};
 use crate::{ReadOptions, ResponseStream};
 
-/// Returns the same messages as a node search, but without cursors, or `None` if the replica has no container.
+/// Returns the same messages as a node search, but without cursors from which to resume, or `None` if the replica has
+/// no container.
 pub(super) fn open(
     context: &SearchContext,
     view: &View,

@@ -1,5 +1,5 @@
-//! Forwards new log lines from all nodes as they arrive, and resumes a node's stream from its cursor when the stream
-//! ends.
+//! Forwards new log lines from all nodes as they arrive, and resumes a node's stream when it ends, from that node's
+//! cursor (the next sequence number to read in each log stream).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -154,8 +154,8 @@ impl LineBuffer {
             }
             kept.push_front(line);
         }
-        // If the tail has as many lines as requested, drop the gaps before it: the lines that they stand for were not
-        // requested.
+        // If the tail has as many lines as requested, drop the gaps (markers for missing lines) before it: the lines
+        // that they stand for were not requested.
         let is_full = tail == 0 || counts.values().any(|count| *count == tail);
         while is_full && kept.front().is_some_and(is_gap) {
             kept.pop_front();

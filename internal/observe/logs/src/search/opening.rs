@@ -20,7 +20,7 @@ use crate::{ReadOptions, ResponseStream, is_down};
 #[derive(Default)]
 pub(super) struct OpenedSearch {
     pub(super) feeds: Vec<Feed>,
-    /// The cursor after all lines in the feeds.
+    /// For each log stream, the sequence number that follows all lines in `feeds`.
     pub(super) cursor: Cursor,
     /// The warnings, each with its hostname.
     pub(super) warnings: Vec<(String, String)>,
