@@ -106,6 +106,8 @@ pub(crate) struct Cluster<'a> {
     /// The unreachable node, if it is the only unresponsive one. If several nodes are unresponsive, the fault may be
     /// the leader's.
     pub(crate) only_unreachable: Option<NodeId>,
+    /// Whether every node runs a release that supports rollouts and the features that were added with them; see
+    /// [`jaco_types::ClusterMeta::ROLLOUTS_LEVEL`].
     pub(crate) has_rollouts: bool,
     /// Whether networks span nodes.
     pub(crate) has_mesh: bool,

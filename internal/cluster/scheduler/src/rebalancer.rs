@@ -38,13 +38,21 @@ const SKIP_COOLDOWN: Duration = Duration::from_secs(600);
 /// allowing a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SkipReason {
+    /// The busy node has no replica that can be moved.
     NoCandidate,
+    /// The move would lower the busy node's utilization by less than [`MIN_RELIEF`].
     ReliefFloor,
+    /// The replica was moved within [`REPLICA_COOLDOWN`].
     CooldownReplica,
+    /// The destination is not eligible for the replica.
     NoEligibleDst,
+    /// The move would work against the service's placement, such as its even spread across nodes.
     AntiAffinity,
+    /// The destination lacks the capacity for the replica's reservations.
     ResourceLimits,
+    /// The destination would reach [`MAX_TARGET_UTILIZATION`].
     DstCap,
+    /// The destination received a replica within [`NODE_COOLDOWN`].
     CooldownNode,
 }
 
@@ -138,6 +146,7 @@ impl Rebalancer {
         self.begin_cycle(now, usage);
         let hot = self.hot_node()?;
         let cluster = Cluster::with_load(view);
+        // Wait until every node runs a release that supports these moves.
         if !cluster.has_rollouts {
             return None;
         }
@@ -265,7 +274,8 @@ impl Rebalancer {
         checks.into_iter().find_map(|(passes, skip)| (!passes).then_some(skip))
     }
 
-    /// Starts a start-first move. The planner completes it like any other.
+    /// Starts a move in which the old container keeps serving until the new one runs. [`crate::Planner`] completes it
+    /// like any other move.
     fn start_move(&mut self, view: &View, term: u64, now: Duration, chosen: Move<'_>) -> Transaction {
         let Move { replica, src, dst } = chosen;
         self.replica_cooldowns.insert(replica.id.clone(), now + REPLICA_COOLDOWN);

@@ -110,8 +110,8 @@ fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: 
             "ports.host_ip",
             item,
             format!(
-                "a port bound to a specific host IP ({}) is not published in a cluster; add a route, or omit the \
-                 address to publish the port on every node",
+                "a port bound to a specific host IP ({}) is not published in a cluster; add a route to jaco.yaml, or \
+                 omit the address to publish the port on every node",
                 entry.address
             ),
         );

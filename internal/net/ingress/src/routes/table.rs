@@ -1,6 +1,6 @@
 //! Defines the routing table as plain data: routes, published ports, and the replicas behind them.
 //!
-//! The cache file stores the table in this form.
+//! The table is cached on disk in this form, so that it can be served at startup, before the cluster state is loaded.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +24,9 @@ pub struct Table {
     /// itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
-    /// The nodes that are down or evicted (the leader is rescheduling their replicas), each with its containers that
-    /// have no replacement. Connections to their other containers are closed, because such a node may never stop those
-    /// containers. Not cached.
+    /// For each node that is down or evicted (the leader is rescheduling its replicas), the containers that have not
+    /// been replaced yet. Connections to the node's replaced containers are closed, because it may never stop them. Not
+    /// cached.
     #[serde(skip)]
     pub abandoned: BTreeMap<NodeId, BTreeSet<String>>,
     /// Whether this node is partitioned from the replicas, so that a load balancer should prefer other nodes. Not
