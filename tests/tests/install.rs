@@ -1,4 +1,4 @@
-//! Tests where `make install` puts files, and what `make` reports without a suitable compiler.
+//! Tests where `make install` puts files, what `make` reports without a suitable compiler, and the example hooks.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // Tests fail by panicking.
 #![allow(clippy::print_stderr)] // The test reports which checks cannot run on this machine.
@@ -207,4 +207,13 @@ fn the_network_helper_stays_in_the_mount_namespace_of_the_host() {
         ["ProtectClock=yes"],
         "only this one needs no mounts"
     );
+}
+
+#[test]
+fn the_hetzner_hook_passes_its_tests() {
+    // -B keeps __pycache__ out of the working tree.
+    match Command::new("python3").args(["-B", "tests/hooks/test_hetzner.py"]).current_dir(root()).output() {
+        Ok(output) => assert!(output.status.success(), "{}", text_of(&output)),
+        Err(error) => eprintln!("SKIPPED install::the_hetzner_hook_passes_its_tests: python3: {error}"),
+    }
 }
