@@ -8,6 +8,8 @@
 //! - Level 7 adds the API calls and records for volumes, and rollbacks that skip one-shot services: see
 //!   [`jaco_types::ClusterMeta::ONE_SHOTS_LEVEL`]. It also pins image digests: see
 //!   [`jaco_types::ClusterMeta::PINS_LEVEL`].
+//! - Level 8 adds floating IPs, managed DNS records and rolling reboots: see
+//!   [`jaco_types::ClusterMeta::FAILOVER_LEVEL`].
 
 /// First feature level with `public_names` (extra names in the node certificate) in node records. An older node would
 /// drop them when it writes such a record.
