@@ -1,7 +1,7 @@
 //! Creates and removes external networks.
 
 use jaco_scheduler::intent;
-use jaco_state::{RequestId, Retry, Store, UpdateError, View, update};
+use jaco_state::{RequestId, Store, View, update_once};
 use jaco_types::{NetworkName, UserError};
 
 /// A change to an external network.
@@ -22,19 +22,10 @@ impl NetworkChange {
         actor: &str,
         request_id: Option<RequestId>,
     ) -> Result<(), UserError> {
-        let plan = |view: &View| {
-            if request_id.is_some_and(|request_id| view.commit_of(&request_id).is_some()) {
-                return Ok(None);
-            }
-            let mut transaction = match self {
-                NetworkChange::Create => intent::create_network(view, name, actor)?,
-                NetworkChange::Remove => intent::remove_network(view, name, actor)?,
-            };
-            if let Some(request_id) = request_id {
-                transaction.request_id(request_id);
-            }
-            Ok(Some(transaction))
+        let plan = |view: &View| match self {
+            NetworkChange::Create => intent::create_network(view, name, actor),
+            NetworkChange::Remove => intent::remove_network(view, name, actor),
         };
-        update(store, Retry::default(), plan).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
+        update_once(store, request_id, plan).await
     }
 }
