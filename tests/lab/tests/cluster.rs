@@ -10,6 +10,7 @@ mod debugging;
 mod disks;
 mod exclusive;
 mod failover;
+mod floating_ips;
 mod forming;
 mod growth;
 mod joining;
@@ -93,6 +94,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     failover::hosts_are_killed_in_turn,
     affinity::services_with_one_volume_stay_together,
     failover::a_deletion_does_not_wait_for_a_dead_host,
+    floating_ips::floating_ips_stay_on_one_healthy_node,
     leader::writes_go_on_when_the_leader_is_killed,
     leader::writes_go_on_when_the_leader_is_paused,
     leader::writes_go_on_when_the_leader_stops,

@@ -476,3 +476,34 @@ fn a_node_pins_a_service_once_and_forgets_only_pins_that_no_revision_needs() {
     let forgets = |pin: &LatePin| authorized(&scene, "runtime", |t| done(t.delete::<LatePin>(pin.key()))).is_ok();
     assert!(forgets(&stray) && !forgets(&pin));
 }
+
+#[test]
+fn a_node_changes_only_its_own_part_of_a_floating_ip() {
+    use jaco_types::FloatingIp;
+    let scene = scene();
+    let new = FloatingIp::new([192, 0, 2, 100].into(), String::new(), String::new());
+    assert!(authorized(&scene, "system", |t| done(t.put(new.clone()))).is_err());
+    // Each row says whether a bystander, the previous holder and the holder may make the change.
+    type Edit = fn(&mut FloatingIp);
+    let table: [(&str, Edit, [bool; 3]); 8] = [
+        ("its candidacy", |ip| ip.candidates.retain(|node| *node != FROM), [true; 3]),
+        ("another's candidacy", |ip| ip.candidates.retain(|node| *node != OTHER), [false; 3]),
+        ("the release", |ip| ip.previous = None, [false, true, true]),
+        ("the state", |ip| ip.is_active = true, [false, false, true]),
+        ("the failure", |ip| ip.failure = Some("no link".to_owned()), [false, false, true]),
+        ("the holder", |ip| ip.holder = Some(NodeId(7)), [false, false, true]),
+        ("the hook", |ip| ip.hook = "cloud".to_owned(), [false; 3]),
+        ("the pause", |ip| ip.is_paused = true, [false; 3]),
+    ];
+    for (what, edit, expected) in table {
+        let allowed = [(OTHER, NodeId(1)), (OTHER, FROM), (FROM, OTHER)].map(|(holder, previous)| {
+            let (holder, previous) = (Some(holder), Some(previous));
+            let mut ip = FloatingIp { holder, previous, candidates: [FROM, OTHER].into(), ..new.clone() };
+            scene.store.write(|t| done(t.put(ip.clone()))).unwrap();
+            edit(&mut ip);
+            authorized(&scene, "system", |t| done(t.put(ip))).is_ok()
+        });
+        assert_eq!(allowed, expected, "{what}");
+    }
+    assert!(authorized(&scene, "system", |t| done(t.delete::<FloatingIp>("192.0.2.100"))).is_err());
+}

@@ -310,3 +310,27 @@ async fn a_live_page_shows_a_notice_while_its_node_has_no_quorum() {
     assert!(local.get("/nodes").await.1.contains(">unknown<"));
     server.shutdown().await;
 }
+
+#[tokio::test]
+async fn the_routes_page_shows_floating_ips_and_dns_records() {
+    use jaco_types::{DnsName, Domain, FloatingIp};
+    let (server, admin) = cluster().await;
+    let (_, page) = admin.get("/routes").await;
+    assert!(!page.contains("Floating IPs") && !page.contains("DNS records"), "{page}");
+    let ip = FloatingIp::new([192, 0, 2, 100].into(), String::new(), String::new());
+    let name = DnsName {
+        name: Domain::new("www.shop.test").unwrap(),
+        ttl: 60,
+        addresses: ["192.0.2.77".parse().unwrap()].into(),
+        foreign_addresses: Default::default(),
+        failure: Some(MARKUP.to_owned()),
+        is_paused: false,
+    };
+    server.store.write(|transaction| _ = transaction.put(ip).put(name)).unwrap();
+    let (_, page) = admin.get("/routes").await;
+    for text in ["Floating IPs", "192.0.2.100", "unassigned", "DNS records", "www.shop.test", "192.0.2.77", "&lt;img"] {
+        assert!(page.contains(text), "no {text:?} in {page}");
+    }
+    assert!(!page.contains("<img src=x"), "{page}");
+    server.shutdown().await;
+}

@@ -210,3 +210,28 @@ fn full_container_id_fits_80_columns() {
     assert!(text.contains(&format!("\nContainer:\n{:16}{id}\n", "")), "{text}");
     assert!(view.table().contains(&format!("\nContainer:       {id}\n")), "a script gets one line");
 }
+
+#[test]
+fn status_shows_floating_ips_and_dns_records_even_without_deployments() {
+    let ip = v1::FloatingIp {
+        address: "192.0.2.100".into(),
+        state: "active".into(),
+        hostname: "n1".into(),
+        candidates: vec!["n1".into(), "n2".into()],
+        ..Default::default()
+    };
+    let (name, addresses) = ("shop.example".into(), vec!["192.0.2.1".into()]);
+    let name = v1::DnsName { name, ttl: 60, state: "active".into(), addresses, ..Default::default() };
+    let failover = v1::FailoverStatus { floating_ips: vec![ip], dns_names: vec![name], dns_zones: Vec::new() };
+    let expected = "Floating IPs: ADDRESS STATE NODE CANDIDATES METHOD 192.0.2.100 active n1 n1,n2 ARP \
+                    DNS records: NAME STATE TTL ADDRESSES UNMANAGED shop.example active 60s 192.0.2.1 -";
+    for rest in [fixtures::status(), v1::StatusResponse::default()] {
+        let view = status::Status::try_from(v1::StatusResponse { failover: Some(failover.clone()), ..rest }).unwrap();
+        for text in [view.table(), view.on_screen(&Screen::plain(80, 24))] {
+            assert!(Vec::from_iter(text.split_whitespace()).join(" ").contains(expected), "{text}");
+        }
+        let json = object(&view);
+        assert_eq!(json["floating_ips"][0]["hostname"], "n1");
+        assert_eq!(json["dns_names"][0]["ttl_seconds"], 60);
+    }
+}

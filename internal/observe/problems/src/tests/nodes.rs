@@ -221,3 +221,44 @@ fn an_unavailable_port_is_shown_in_the_notation_of_docker() {
     scene.set_detail("a", "ports", "tcp/8080: address in use");
     assert_eq!(scene.all()[0].what, "a is impaired (cannot open port 8080/tcp: address in use)");
 }
+
+#[test]
+fn floating_ip_is_critical_only_while_no_node_serves_it() {
+    use jaco_types::FloatingIp;
+    let scene = Scene::new();
+    let [a, b] = ["a", "b"].map(|host| scene.node(host).id);
+    let new = FloatingIp::new([192, 0, 2, 100].into(), String::new(), String::new());
+    let moving = FloatingIp { candidates: [a, b].into(), ..new.failed_over_to(a) };
+    let active = FloatingIp { is_active: true, ..moving.clone() };
+    let failure = Some("no link".to_owned());
+    for (ip, expected, text) in [
+        (new.clone(), "!floating_ip:IP", "is not on any responding node"),
+        (FloatingIp { is_paused: true, ..new }, "floating_ip:IP", "is paused"),
+        (moving.clone(), "(floating_ip:IP)", "is moving to a"),
+        (FloatingIp { failure: failure.clone(), ..moving }, "!floating_ip:IP", "failed on a: no link"),
+        (FloatingIp { failure, ..active.clone() }, "floating_ip:IP", "failed on a: no link"),
+        (FloatingIp { candidates: [a].into(), ..active.clone() }, "floating_ip:IP", "only a can hold it"),
+        (active, "", ""),
+    ] {
+        scene.write(|transaction| _ = transaction.put(ip));
+        assert_eq!(scene.summary(), expected.replace("IP", "192.0.2.100"));
+        assert!(scene.all().iter().all(|problem| problem.what.contains(text)), "{text}");
+    }
+}
+
+#[test]
+fn dns_name_is_a_problem_while_it_fails_or_is_paused() {
+    use jaco_types::{DnsName, Domain};
+    let scene = Scene::new();
+    for (failure, is_paused, expected, text) in [
+        (Some("refused".to_owned()), false, "dns_records:shop.test", "refused"),
+        (None, true, "dns_records:shop.test", "paused"),
+        (None, false, "", ""),
+    ] {
+        let (name, (addresses, foreign_addresses)) = (Domain::new("shop.test").unwrap(), Default::default());
+        let record = DnsName { name, ttl: 60, addresses, foreign_addresses, failure, is_paused };
+        scene.write(|transaction| _ = transaction.put(record));
+        assert_eq!(scene.summary(), expected);
+        assert!(scene.all().iter().all(|problem| problem.what.contains(text)), "{text}");
+    }
+}

@@ -339,3 +339,25 @@ fn a_restored_cluster_is_marked_and_has_no_alert_to_resolve() {
     assert_eq!(view.count::<AlertState>(), 0);
     assert!(view.get::<BackupSettings>(CLUSTER_KEY).unwrap().is_restored);
 }
+
+#[test]
+fn a_restore_pauses_floating_ips_and_dns_names_but_a_recovery_does_not() {
+    use jaco_types::{DnsName, Domain, FloatingIp};
+    let new = FloatingIp::new([192, 0, 2, 100].into(), "eth1".to_owned(), String::new());
+    let ip = FloatingIp { candidates: [NodeId(2)].into(), is_active: true, ..new.failed_over_to(NodeId(2)) };
+    let name = DnsName {
+        name: Domain::new("shop.test").unwrap(),
+        ttl: 60,
+        addresses: ["192.0.2.2".parse().unwrap()].into(),
+        foreign_addresses: Default::default(),
+        failure: None,
+        is_paused: false,
+    };
+    let (mut old, mut transaction) = (old_cluster(), Transaction::new("test"));
+    transaction.put(ip.clone()).put(name.clone());
+    old.commit(transaction);
+    let records = |view: &View| (view.list::<FloatingIp>().next().cloned(), view.list::<DnsName>().next().cloned());
+    let paused = (Some(FloatingIp { is_paused: true, ..new }), Some(DnsName { is_paused: true, ..name.clone() }));
+    assert_eq!(records(&restored(&old, false).view), paused);
+    assert_eq!(records(&recovered(&old, false)), (Some(ip), Some(name)));
+}
