@@ -1,4 +1,4 @@
-//! Provides test helpers: a manual clock, valid records, and in-memory stores and clusters.
+//! Provides test helpers: a manual clock, valid records, in-memory stores and clusters, and a DNS server.
 //!
 //! This crate is only a dev-dependency. Builders return plain records with public fields, so a test changes only the
 //! fields that matter to it. Clusters require the `cluster` feature.
@@ -8,6 +8,7 @@ mod clock;
 mod cluster;
 mod executables;
 mod faulty_store;
+mod knot;
 mod ports;
 mod records;
 mod store;
@@ -22,6 +23,7 @@ pub use cluster::{
 };
 pub use executables::has_executables;
 pub use faulty_store::{FaultInjector, FaultyStore};
+pub use knot::Knot;
 pub use ports::dead_address;
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, blank_certificate, claim, cluster_meta, data_key,

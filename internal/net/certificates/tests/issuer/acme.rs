@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use jaco_certificates::{Change, Staging};
-use jaco_failover::Hook;
+use jaco_failover::{Caller, Hook};
 use jaco_identity::{SystemWallClock, WallClock};
+use jaco_proto::v1::DnsLoginRequest;
 use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transaction, Write};
-use jaco_testkit::{AsStore, StoreWrapper, has_executables};
-use jaco_types::{AcmeAccount, Entity, ErrorCode, ManagedCertificate, RouteTls::Auto};
+use jaco_testkit::{AsStore, Knot, StoreWrapper, has_executables};
+use jaco_types::{AcmeAccount, ClusterMeta, Entity, ErrorCode, ManagedCertificate, RouteTls::Auto};
 use serde_json::{Value, json};
 
 use crate::ca::{INSTALLED, Pebble, ScriptedCa, newest_pebble, post};
@@ -208,6 +209,26 @@ async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
         std::fs::read_to_string(hook.with_extension("log")).unwrap(),
         "present CapPrm: 0000000000000000\ncleanup CapPrm: 0000000000000000\n"
     );
+}
+
+#[tokio::test]
+async fn a_wildcard_is_issued_with_the_credentials_of_its_zone() {
+    if !has_executables(&["/usr/bin/pebble"]) {
+        return;
+    }
+    let Some(knot) = Knot::start("_acme-challenge TXT foreign").await else { return };
+    let mut leader = Leader::new();
+    let cluster = ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..jaco_testkit::cluster_meta() };
+    leader.store.commit(Transaction::new("local").put(cluster).clone()).unwrap();
+    let [zone, provider, endpoint, secret] = [NAME, "rfc2136", &knot.address.to_string(), Knot::KEY].map(str::to_owned);
+    let login = DnsLoginRequest { zone, provider, endpoint, secret, request_id: None };
+    leader.dns().login(&login, Caller { identity: "local", request: None }).await.unwrap();
+    let pebble = Pebble::with_resolver(INSTALLED, &leader, json!({}), Some(knot.address)).await;
+    leader.lead(&pebble.directory, |_| {}).await;
+    leader.route(WILDCARD, Auto);
+    leader.issued(WILDCARD, "").await;
+    assert_eq!(knot.query("_acme-challenge.shop.example", "TXT"), "\"foreign\"");
+    assert!(knot.serial() >= 3, "the record was added and removed");
 }
 
 #[tokio::test]

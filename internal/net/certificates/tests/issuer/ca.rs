@@ -43,6 +43,16 @@ pub(crate) struct Pebble {
 impl Pebble {
     /// Starts Pebble. Every name resolves to the leader's ingress. `more` is merged into Pebble's configuration.
     pub(crate) async fn start(bin_dir: &str, leader: &Leader, more: Value) -> Pebble {
+        Pebble::with_resolver(bin_dir, leader, more, None).await
+    }
+
+    /// Starts Pebble, which sends its DNS queries to `resolver` if there is one.
+    pub(crate) async fn with_resolver(
+        bin_dir: &str,
+        leader: &Leader,
+        more: Value,
+        resolver: Option<SocketAddr>,
+    ) -> Pebble {
         let dir = tempfile::tempdir().unwrap();
         let (port, own) = (free_port(), Ipv4Addr::new(127, 9, rand::random(), rand::random()));
         let certificate = leader.ca_root.issue(&domain("localhost"), SystemWallClock.now_ms()).unwrap();
@@ -55,12 +65,13 @@ impl Pebble {
         let help = Command::new(Path::new(bin_dir).join("pebble-challtestsrv")).arg("-h").output().await.unwrap();
         let has = |flag: &&str| String::from_utf8_lossy(&help.stderr).contains(flag.trim_end_matches('='));
         let dns = Vec::from_iter(["-doh=", "-dns01", "-dnsserver"].into_iter().filter(has)).join(" ");
+        let resolver = resolver.unwrap_or(SocketAddr::from((own, 9002)));
         let processes = [
             (
                 "pebble-challtestsrv",
                 format!("-http01= -https01= -tlsalpn01= -defaultIPv6= -management {own}:9001 {dns} {own}:9002"),
             ),
-            ("pebble", format!("-config config -dnsserver {own}:9002")),
+            ("pebble", format!("-config config -dnsserver {resolver}")),
         ]
         .map(|(name, arguments)| {
             let mut command = Command::new(Path::new(bin_dir).join(name));
