@@ -75,6 +75,6 @@ all_nodes_reboot_under_load_and_lose_no_request_or_row() {
     lacks 'needs a reboot' on 1 jaco status
     on 1 jaco floating-ip remove "$address" >/dev/null
     on 1 jaco delete rows --wait >/dev/null
-    on 1 jaco volume remove rows_data --yes >/dev/null
+    on 1 jaco volume remove rows/data --yes >/dev/null
     soon all_ready 1
 }

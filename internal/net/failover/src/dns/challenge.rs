@@ -29,7 +29,7 @@ impl Dns {
         let add = vec![Value::Text(text.to_owned())];
         zone.apply(&Change { name: &name, ttl: cloudflare::MIN_TTL, add, remove: Vec::new() }).await?;
         let servers = match &zone.provider {
-            Provider::Rfc2136(primary) => primary.name_servers().await?,
+            Provider::Rfc2136(primary) => primary.name_servers().await.unwrap_or_default(),
             Provider::Cloudflare(cloudflare) => cloudflare.name_servers.clone(),
             Provider::Hook { .. } => Vec::new(),
         };

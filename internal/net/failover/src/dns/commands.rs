@@ -79,10 +79,11 @@ impl Dns {
         let name = parse(name)?;
         if let Some(view) = view_for(&*self.store, caller).await? {
             let mut record = plan_add(&view, &name, ttl)?;
-            let wanted = Health::default().plan(&view, &[].into(), Instant::now());
-            if wanted.is_empty() {
+            let healthy = Health::default().plan(&view, &[].into(), Instant::now());
+            if healthy.is_empty() {
                 return Err(FailoverError::NoHealthyNode.into());
             }
+            let wanted = Health::default().plan(&view, &(&healthy | &record.addresses), Instant::now());
             record.foreign_addresses = self.publish(&view, &record, &wanted, true).await?;
             record.addresses = wanted;
             let plan = |view: &View| {

@@ -59,9 +59,9 @@ impl Rfc2136 {
         let record = |value: &Value, ttl| {
             let data = match value {
                 Value::Address(address) => RData::from(*address),
-                Value::Text(text) => RData::TXT(TXT::new(vec![text.clone()])),
+                Value::Text(text) => RData::TXT(TXT::try_new([text.as_bytes()].into_iter()).map_err(|error| error.to_string())?),
             };
-            Record::from_rdata(name.clone(), ttl, data)
+            Ok::<_, String>(Record::from_rdata(name.clone(), ttl, data))
         };
         // In an update, the class NONE means "delete". In a prerequisite, it means "must not exist".
         let negated = |mut record: Record| {
@@ -69,7 +69,9 @@ impl Rfc2136 {
             record
         };
         let additions = change.add.iter().map(|value| record(value, change.ttl));
-        let updates = additions.chain(change.remove.iter().map(|value| negated(record(value, 0)))).collect();
+        let updates = additions
+            .chain(change.remove.iter().map(|value| record(value, 0).map(negated)))
+            .collect::<Result<_, _>>()?;
         // A server ignores additions to an alias, and reports success.
         let is_no_alias = negated(Record::update0(name.clone(), 0, RecordType::CNAME));
         self.update(vec![is_no_alias], updates).await

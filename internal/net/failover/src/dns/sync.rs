@@ -28,10 +28,32 @@ const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
 struct Schedule {
     term: u64,
     health: Health,
+    /// The addresses of the last attempt.
+    attempted: BTreeSet<IpAddr>,
     /// When to contact the provider even if no node has changed.
     due_at: Instant,
-    /// The last retry delay, if the last attempt failed. Nothing is then sent before `due_at`.
-    retry_delay: Option<Duration>,
+    /// The end of the delay that the provider has requested.
+    not_before: Instant,
+    retry_delay: Duration,
+}
+
+impl Schedule {
+    fn new(term: u64) -> Schedule {
+        let (health, now) = (Health::default(), Instant::now());
+        Schedule {
+            term,
+            health,
+            attempted: BTreeSet::new(),
+            due_at: now,
+            not_before: now,
+            retry_delay: MIN_RETRY_DELAY,
+        }
+    }
+
+    fn back_off(&mut self) {
+        self.due_at = Instant::now() + self.retry_delay;
+        self.retry_delay = (2 * self.retry_delay).min(MAX_RETRY_DELAY);
+    }
 }
 
 impl Dns {
@@ -46,8 +68,7 @@ impl Dns {
             let Some(name) = view.get::<DnsName>(&key) else { return };
             if let (Leadership::Leader { term }, false) = (self.store.leadership(), name.is_paused) {
                 schedule.take_if(|schedule| schedule.term != term);
-                let fresh = || Schedule { term, health: Health::default(), due_at: Instant::now(), retry_delay: None };
-                self.pass(&view, name, schedule.get_or_insert_with(fresh)).await;
+                self.pass(&view, name, schedule.get_or_insert_with(|| Schedule::new(term))).await;
             }
             drop(view);
             sleep(INTERVAL).await;
@@ -55,37 +76,36 @@ impl Dns {
     }
 
     async fn pass(&self, view: &View, name: &DnsName, schedule: &mut Schedule) {
-        let wanted = schedule.health.plan(view, &name.addresses, Instant::now());
-        let is_outdated = wanted != name.addresses && schedule.retry_delay.is_none();
-        if !is_outdated && Instant::now() < schedule.due_at {
+        let now = Instant::now();
+        let wanted = schedule.health.plan(view, &name.addresses, now);
+        if now < schedule.not_before || (wanted == schedule.attempted && now < schedule.due_at) {
             return;
         }
-        let (updated, delay) = match self.publish(view, name, &wanted, false).await {
-            Ok(foreign_addresses) => {
-                schedule.retry_delay = None;
-                (DnsName { addresses: wanted, foreign_addresses, failure: None, ..name.clone() }, VERIFY_INTERVAL)
-            }
+        schedule.attempted = wanted.clone();
+        let updated = match self.publish(view, name, &wanted, false).await {
+            Ok(foreign_addresses) => DnsName { addresses: wanted, foreign_addresses, failure: None, ..name.clone() },
             Err(ProviderError { reason, retry_after }) => {
-                let delay = schedule.retry_delay.map_or(MIN_RETRY_DELAY, |delay| (2 * delay).min(MAX_RETRY_DELAY));
-                schedule.retry_delay = Some(delay);
-                let delay = delay.max(retry_after.unwrap_or_default().min(MAX_RETRY_AFTER));
-                (DnsName { failure: Some(reason), ..name.clone() }, delay)
+                schedule.not_before = Instant::now() + retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
+                DnsName { failure: Some(reason), ..name.clone() }
             }
         };
-        schedule.due_at = Instant::now() + delay;
-        if updated == *name {
-            return;
+        let is_published = updated.failure.is_none();
+        let is_stored = updated == *name || self.store_result(view, updated, schedule.term).await;
+        if is_published && is_stored {
+            (schedule.due_at, schedule.retry_delay) = (Instant::now() + VERIFY_INTERVAL, MIN_RETRY_DELAY);
+        } else {
+            schedule.back_off();
         }
-        match &updated.failure {
+    }
+
+    async fn store_result(&self, view: &View, name: DnsName, term: u64) -> bool {
+        match &name.failure {
             Some(reason) => tracing::warn!(name = %name.name, reason, "cannot update the DNS records"),
-            None => tracing::info!(name = %name.name, addresses = ?updated.addresses, "updated the DNS records"),
+            None => tracing::info!(name = %name.name, addresses = ?name.addresses, "updated the DNS records"),
         }
         let mut transaction = changing::<DnsName>(view, name.name.as_str(), Actor::System);
-        transaction.check_term(schedule.term).put(updated);
-        // While the store cannot write, the record stays outdated, and the provider must not be asked every second.
-        if commit(&*self.store, transaction).await.is_err() && schedule.retry_delay.is_none() {
-            (schedule.retry_delay, schedule.due_at) = (Some(MIN_RETRY_DELAY), Instant::now() + MIN_RETRY_DELAY);
-        }
+        transaction.check_term(term).put(name);
+        matches!(commit(&*self.store, transaction).await, Ok(true))
     }
 
     /// Publishes `wanted` as the name's node addresses, and returns its other addresses.

@@ -17,7 +17,7 @@ use crate::records::{changed, changing, for_each};
 /// How often the holder renews and announces the address.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the other nodes check their link and the quorum.
-const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an announced address outlives a daemon that hangs or was killed.
 const LIFETIME: Duration = Duration::from_secs(5);
 /// The same for an address with a hook. It must exceed the hook's timeout, during which the address is not renewed.
@@ -90,12 +90,15 @@ impl Report {
 }
 
 /// Returns how many unanswered probes a node without a quorum waits for before it takes the address, or `None` if it
-/// never does. Each node waits for a different number, and the other candidates for longer than an election takes.
-fn probes_before_claim(ip: &FloatingIp, node: NodeId) -> Option<usize> {
+/// never does. The other candidates wait for longer than an election takes. They differ by more than
+/// [`STANDBY_INTERVAL`], within which they notice the loss of the quorum.
+fn probes_before_claim(view: &View, ip: &FloatingIp, node: NodeId) -> Option<usize> {
     if ip.holder == Some(node) {
         return Some(3);
     }
-    ip.candidates.iter().position(|candidate| *candidate == node).map(|rank| 6 + 2 * rank)
+    let mut others =
+        ip.candidates.iter().filter(|other| Some(**other) != ip.holder && view.hostname(**other).is_some());
+    others.position(|candidate| *candidate == node).map(|rank| 6 + 3 * rank)
 }
 
 impl Agent<'_> {
@@ -175,7 +178,8 @@ impl Agent<'_> {
                 Ok(()) => tracing::info!(address = %ip.address, "drained and released the floating IP"),
                 Err(error) => tracing::warn!(address = %ip.address, %error, "cannot drain the floating IP"),
             }
-        } else if link == Link::Assigned {
+        }
+        if link == Link::Assigned {
             self.release(ip).await;
         }
         None
@@ -194,7 +198,8 @@ impl Agent<'_> {
             Ok(None) => self.state.silent_probes += 1,
             Err(error) => tracing::debug!(address = %ip.address, %error, "cannot probe for the floating IP"),
         }
-        let may_claim = probes_before_claim(ip, self.service.node).is_some_and(|due| self.state.silent_probes >= due);
+        let may_claim = probes_before_claim(&self.service.store.view(), ip, self.service.node)
+            .is_some_and(|due| self.state.silent_probes >= due);
         if link == Link::Assigned || may_claim { Some(self.hold(ip, link).await) } else { None }
     }
 

@@ -10,7 +10,7 @@ use jaco_state::{Growth, Transaction, View, WatchFrom, update_once};
 use jaco_types::{Actor, FloatingIp, Node, NodeId, UserError};
 use tokio::time::timeout;
 
-use super::FloatingIps;
+use super::{FloatingIps, Link};
 use crate::error::FailoverError;
 use crate::hook::{Hook, PROVIDER_TIMEOUT};
 use crate::records::{changed, changing, view_for};
@@ -110,7 +110,9 @@ impl FloatingIps {
         let address = ip.address;
         let hook = if ip.hook.is_empty() { None } else { Some(Hook::named(&self.hooks, &ip.hook)?) };
         let hostname = view.hostname(self.node).map(ToString::to_string).unwrap_or_default();
-        if let Some(reason) = self.host.inspect(ip).await?.obstacle(ip) {
+        // A /128 from DHCPv6 looks like a floating IP, but none has been assigned yet.
+        let link = Some(self.host.inspect(ip).await?).filter(|link| *link != Link::Assigned).unwrap_or(Link::Static);
+        if let Some(reason) = link.obstacle(ip) {
             return Err(FailoverError::UnusableAddress { address, reason: format!("on {hostname}, {reason}") });
         }
         if let Some(hook) = hook {
