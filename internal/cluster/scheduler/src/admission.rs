@@ -2,7 +2,7 @@
 //! an outdated volume copy.
 //!
 //! A volume is local to one node, so the same name may refer to a separate *copy* on each node. A copy is *outdated*
-//! once another copy has replaced it.
+//! once another copy has replaced it, for example after the volume was moved or restored to another node.
 
 use std::collections::BTreeMap;
 

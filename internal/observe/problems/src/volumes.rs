@@ -1,4 +1,7 @@
-//! Detects diverged volume copies: copies that were replaced, but contain writes that no other copy has. Does no I/O.
+//! Detects diverged volume copies. Does no I/O.
+//!
+//! A *copy* is one node's instance of a volume. It is *diverged* if it was replaced, for example by a restore to
+//! another node, but contains writes that no other copy has.
 
 use jaco_state::View;
 use jaco_types::{Divergence, NodeStatus, VolumeCopy};

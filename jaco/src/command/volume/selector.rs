@@ -1,8 +1,9 @@
 //! Finds the volume copy that a command refers to, without side effects.
 //!
-//! A *copy* is the data of a volume on one node. It is *outdated* if another copy has superseded it, and *diverged* if
-//! it also has writes that no other copy has. It is *missing* if the cluster has a record of it, but its data is gone
-//! or its node is down. `jaco volume list` calls a copy *unused* if scaling down removed its replicas.
+//! A *copy* is the data of a volume on one node. It is *outdated* if another copy has superseded it, for example after
+//! a move or restore, and *diverged* if it also has writes that no other copy has. It is *missing* if the cluster has a
+//! record of it, but its data is gone or its node is down. `jaco volume list` calls a copy *unused* if scaling down
+//! removed its replicas.
 
 use clap::Args;
 use jaco_proto::v1::{ListVolumesResponse, Volume};

@@ -1,5 +1,5 @@
-//! Builds the record for a diverged copy: one node's copy of a volume that was replaced, but contains writes that no
-//! other copy has. Does no I/O.
+//! Builds the record for a diverged copy: one node's copy of a volume that was replaced, for example by a restore to
+//! another node, but contains writes that no other copy has. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};

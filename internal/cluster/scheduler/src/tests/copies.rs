@@ -1,4 +1,5 @@
-//! Tests that replicas are placed according to their volume records, and wait if the current copy is unavailable.
+//! Tests that replicas are placed according to their volume records, and wait if the current copy of a volume (the
+//! instance that they may use) is unavailable.
 
 use intent::{CopyChoice, VolumeMove};
 

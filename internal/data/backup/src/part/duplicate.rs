@@ -1,4 +1,7 @@
-//! Fills new volumes from old copies on this node that other copies have replaced, for `jaco volume open`.
+//! Duplicates volumes on this node for `jaco volume open`.
+//!
+//! A move, restore or scale-down can leave a volume behind on a node, with data that its deployment no longer uses. To
+//! recover that data, `jaco volume open` starts a separate deployment on a duplicate of the volume.
 
 use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
@@ -10,6 +13,10 @@ use super::fetch::check_disk_space;
 use super::progress;
 use crate::Backups;
 
+/// Copies each left-behind volume (`saved_name`) into the new deployment's volume (`engine_name`, its name in Docker).
+///
+/// The command has the same type as a download from a backup ([`Fetch`]), but its source is a local volume. The result
+/// is an empty acknowledgment for the node that coordinates the operation.
 pub(super) async fn duplicate(
     backups: &Backups,
     command: &Fetch,

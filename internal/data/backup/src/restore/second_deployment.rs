@@ -1,5 +1,5 @@
 //! Plans and applies a second deployment: an isolated clone that runs next to the original, with data from a backup or
-//! from old volume copies that other copies have replaced.
+//! from volumes that a move, restore or scale-down left behind on a node.
 //!
 //! Invariant: the second deployment shares nothing with the original that it could write to or receive requests from:
 //! no volume, host path, network, name, route or port.

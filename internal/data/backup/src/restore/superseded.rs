@@ -1,8 +1,9 @@
-//! Presents a deployment's diverged, outdated and unused volume copies on one node as if they were a backup, for
-//! `jaco volume open`. Does no I/O.
+//! Presents the volumes that a deployment left behind on one node as if they were a backup, so that `jaco volume open`
+//! can start a separate deployment on their data. Does no I/O.
 //!
-//! A copy is *outdated* if another copy has replaced it, and *diverged* if it also holds writes that no other copy has.
-//! It is *unused* if scaling down removed its replicas.
+//! A *copy* is one node's instance of a volume. It is *outdated* if another copy has replaced it, for example after a
+//! move or restore, and *diverged* if it also holds writes that no other copy has. It is *unused* if scaling down
+//! removed its replicas.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,5 @@
-//! Tests the diverged copy on a server that comes back after a restore.
+//! Tests a server that comes back after its volume was restored to another node. Its own copy of the volume is then
+//! *diverged*: it contains writes that the restored one lacks.
 
 use jaco_proto::v1::RestoreBackupRequest;
 use jaco_testkit::{cluster_meta, hostname};

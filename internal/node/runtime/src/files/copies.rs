@@ -1,8 +1,8 @@
 //! Reconciles this node's volumes with their records: blocks containers from starting on an invalid copy, and reports
 //! which volumes were written to.
 //!
-//! A *copy* is one node's instance of a volume. It is *outdated* (superseded) if another copy has replaced it. Two
-//! things describe a copy:
+//! A *copy* is one node's instance of a volume. It is *outdated* (superseded) if another copy has replaced it, for
+//! example after the volume was moved or restored to another node. Two things describe a copy:
 //! - Its *record* in the cluster state. The record's *writers* are the replicas that own the data, running or not.
 //! - Its *state file* on the node's disk. The file's *phase* says whether the copy is new, in use, being received from
 //!   a move or restore, or moved (the source or destination of a move).
