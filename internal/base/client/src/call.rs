@@ -148,7 +148,7 @@ impl Client {
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "lost the connection to {} before it responded: the change may or may not have been applied; \
-                     check with jaco status or jaco history",
+                     check with `jaco status` or `jaco history`",
                     self.endpoint
                 ),
             )
@@ -172,7 +172,7 @@ impl Client {
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "no response from {} within {seconds}s: the change may or may not have been applied; check with \
-                     jaco status or jaco history",
+                     `jaco status` or `jaco history`",
                     self.endpoint
                 ),
             ),

@@ -10,14 +10,14 @@ use crate::{AddressBlock, MeshPeer};
 pub struct PoolUsage {
     /// The pool.
     pub pool: Ipv4Net,
-    /// Blocks that a node owns, or that host routes cover.
+    /// Blocks that a node owns, or that are unusable because a node's routing table sends them to another network.
     pub used: u32,
     /// The total number of blocks.
     pub total: u32,
 }
 
 impl PoolUsage {
-    /// Counts the blocks that nodes own, and those that their hosts route elsewhere.
+    /// Counts the blocks that nodes own, and those that a node's routing table sends to another network.
     pub fn of<'a>(
         pool: Ipv4Net,
         blocks: impl Iterator<Item = &'a AddressBlock>,

@@ -15,7 +15,9 @@ use crate::issuer::Issuer;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct JobParams {
     pub(crate) source: CertificateSource,
+    /// The leader's Raft term.
     pub(crate) term: u64,
+    /// The version of the cluster's ACME settings.
     pub(crate) settings_version: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Defines the startup options of an ingress.
+//! Defines the startup options of an ingress, the reverse proxy on each node.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -25,15 +25,17 @@ pub struct Options {
     pub trusted_proxies: Vec<IpNet>,
     /// The access log, or `None` to disable it.
     pub access_log: Option<AccessLogOptions>,
-    /// Receives the failed requests. No request ever waits for this channel.
+    /// Receives reports of requests with a response status of 500 or higher. No request ever waits for this channel.
     pub failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     /// Receives the dashboard requests. They are rejected while the channel is full.
     pub dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
-    /// The address of the sandbox gateway, the daemon's listener for HTTP requests to sandboxes.
+    /// The address of the sandbox gateway, the daemon's listener for HTTP requests to sandboxes (short-lived containers
+    /// for untrusted code).
     pub gateway: Option<std::net::SocketAddr>,
     /// Number of threads that serve HTTP. 0 is treated as 1.
     pub workers: usize,
-    /// The table that is served until the first [`Ingress::apply`](crate::Ingress::apply). It may be outdated.
+    /// The routing table that is served until the first [`Ingress::apply`](crate::Ingress::apply). It may be outdated,
+    /// for example if it was cached on disk.
     pub table: Option<Table>,
     /// If set, the health check fails once the table is older than this; see
     /// [`Ingress::table_age`](crate::Ingress::table_age).
@@ -41,8 +43,8 @@ pub struct Options {
     /// Address that published ports listen on.
     pub port_address: IpAddr,
     /// Published port sockets inherited from the previous process. Each is used as soon as a routing table, including
-    /// the cached one, lists its protocol and port. The first [`Ingress::apply`](crate::Ingress::apply) permanently
-    /// closes the sockets that its table does not list.
+    /// the initial `table`, lists its protocol and port. The first [`Ingress::apply`](crate::Ingress::apply)
+    /// permanently closes the sockets that its table does not list.
     pub ports: Vec<PortSocket>,
     /// Keeps the sockets of published ports open for the next process.
     pub port_keeper: Arc<dyn PortKeeper>,

@@ -5,11 +5,11 @@
 //!
 //! The daemon writes a [`GuardSpec`] to a directory that does not survive a reboot ([`GuardDir`]). This spec contains
 //! the lease expiry, on the boot-time clock, and the containers that depend on the lease. The guard ([`run`]) reads the
-//! spec at every change and at every deadline. When the lease expires, the guard asks Docker to stop each container
-//! before its stop deadline. Shortly before that deadline, the guard finds the remaining processes by cgroup and kills
-//! them itself. It keeps scanning for processes until the lease is renewed or the daemon clears the spec. If the daemon
-//! is gone, the guard exits once it has found no process for a minute and Docker confirms that the containers have
-//! exited.
+//! spec at every change and at every deadline. Each container must exit by its stop deadline: the lease expiry plus a
+//! grace period. When the lease expires, the guard asks Docker to stop the container. Shortly before the stop deadline,
+//! the guard finds the remaining processes by cgroup and kills them itself. It keeps scanning for processes until the
+//! lease is renewed or the daemon clears the spec. If the daemon is gone, the guard exits once it has found no process
+//! for a minute and Docker confirms that the containers have exited.
 //!
 //! A guard survives an upgrade, so its version may differ from the daemon's:
 //!
@@ -21,8 +21,8 @@
 //! | Unreadable when the guard starts | Exits immediately, so that the daemon sees that it has no guard |
 //!
 //! After a downgrade, a daemon may be unable to read its predecessor's spec. It leaves the spec unchanged until it has
-//! determined which containers are running. No exclusive container is therefore unguarded for longer than the lease
-//! allows.
+//! determined which containers are running, so the running guard keeps enforcing it. No exclusive container is
+//! therefore unguarded for longer than the lease allows.
 //!
 //! Invariants:
 //! - There is one guard per directory. It holds a lock there while it runs, which is how the daemon detects it.

@@ -23,7 +23,8 @@ const FORMAT: u8 = 1;
 /// Length of the encrypted key, including its tag.
 const CIPHERTEXT_LEN: usize = 32 + 16;
 
-/// The first line of the file `seal.key`. Its number is the format version.
+/// The first line of the file `seal.key`, which stores the node's [`EncryptionSecretKey`]. The number is the format
+/// version.
 const FILE_HEADER: &str = "jaco-seal-key 1";
 
 /// Why a copy of the data key could not be encrypted or decrypted.

@@ -39,7 +39,7 @@ pub(crate) enum NetworkError {
     Overlap { network: NetworkName, subnet: Ipv4Net, range: Ipv4Net, owner: RangeOwner },
     #[error(
         "service {service:?} is global, but network {network:?} has an `ipam` subnet and therefore exists on only \
-         one node"
+         one node; pin the service to one host, or remove `ipam`"
     )]
     GlobalInFixedSubnet { service: ServiceName, network: NetworkName },
     #[error(

@@ -198,7 +198,8 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
             report.reject(
                 "volume.relative_device",
                 field,
-                "`device` must be an absolute host path; mount a project directory directly, as in `./data:/data`",
+                "`device` must be an absolute host path; to mount a project directory, use a bind mount instead, as \
+                 in `./data:/data`",
             );
         }
     }
