@@ -17,7 +17,8 @@ pub(crate) const PREVIEW_LOOPS: [&str; 2] = [EXPIRY, DATA];
 
 /// The interval while there are no previews, when only changes to their records matter.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval while previews exist. Neither loop is woken by a new leader, the passing of time, or a container exit.
+/// The interval while previews exist. It is short because the loops must poll: a new leader, a passed expiry time and a
+/// container exit do not wake them.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, clock: &Arc<dyn Clock>, volumes: &Volumes) {
@@ -29,6 +30,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, clock: &Arc
     supervisor.spawn_woken_loop(LoopSpec::new(DATA, IDLE_INTERVAL), data, woken);
 }
 
+/// On the leader, deletes expired previews, and then their records once the nodes have deleted their data.
 struct Expiry {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
@@ -49,14 +51,16 @@ impl LoopBody for Expiry {
             commit(&self.store, transaction).await?;
         }
         if has_steps {
-            // Pause, because each committed step wakes this loop. On a leader whose clock is ahead, each step would
-            // otherwise trigger the next without any delay.
+            // Pause, because each commit wakes this loop. A preview expires by cluster time, the latest time that a
+            // majority of the voters' clocks have reached. While only the leader's clock is past the expiry, every run
+            // commits a no-op write to refresh the cluster time, so the loop would spin.
             context.shutdown.run_until_cancelled(tokio::time::sleep(BUSY_INTERVAL)).await;
         }
         Ok(())
     }
 }
 
+/// Deletes the volumes that deleted previews left on this node.
 struct Data {
     store: Arc<dyn Store>,
     volumes: Volumes,
@@ -66,6 +70,8 @@ impl LoopBody for Data {
     type Error = UserError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
+        // A volume named after a preview may be older than the preview, and must then not be deleted with it. If this
+        // node did not respond when a preview was created, it looks for such volumes now.
         let check = Box::pin(self.volumes.check_preexisting_preview_data());
         let checked = context.shutdown.run_until_cancelled(check).await.unwrap_or(Ok(()));
         if !self.store.view().list::<Preview>().any(|preview| preview.has_ended) {

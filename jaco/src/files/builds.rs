@@ -166,8 +166,8 @@ impl Builds {
         for (name, base) in &files.base_image_services {
             if self.contexts.contains_key(base.as_str()) && !needed.bases.contains_key(name) {
                 invocation.warn(&one_line(&format!(
-                    "{service} is built from {name} in the registry, not from the image built for {base}; upgrade \
-                     all nodes and apply again"
+                    "{service} is built from {name} in the registry, not from the image built for {base}, because a \
+                     node runs an older version; upgrade all nodes and apply again"
                 )));
             }
         }

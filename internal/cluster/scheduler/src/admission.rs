@@ -56,6 +56,7 @@ pub(crate) fn excluded<'a>(
     let ineligible = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
     let mut ineligible = Excluded::from_iter(ineligible.map(|node| (node.id, Exclusion::Architecture)));
     if let Some(preview) = view.preview(&spec.name) {
+        // A preview's volumes are deleted with it, so a node must first confirm that it has no older ones by that name.
         let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
         ineligible.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
     }

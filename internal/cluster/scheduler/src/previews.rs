@@ -141,7 +141,7 @@ pub(crate) fn record_apply(
 ) -> Result<(), PreviewError> {
     let Some(marker) = &spec.preview else { return Ok(()) };
     let name = &spec.name;
-    // Use the cluster time if it is later, because this node's clock may be behind.
+    // Use the time of the newest Raft log entry if it is later, because this node's clock may be behind.
     let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(marker.ttl_ms);
     let preview = match view.preview(name) {
         Some(ended) if ended.has_ended => {

@@ -13,7 +13,8 @@ use crate::Volumes;
 
 impl Volumes {
     /// Handles the previews that started while this node did not respond. If the node has no older data under such a
-    /// preview's name, records that the preview began empty here.
+    /// preview's name, records that the preview began empty here. Only then can the preview run on this node, because
+    /// its volumes are deleted with it, and older data must not be.
     pub async fn check_preexisting_preview_data(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);

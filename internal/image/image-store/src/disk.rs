@@ -1,8 +1,10 @@
 //! Stores blobs as files. All calls are blocking.
 //!
 //! `sha256/<hex>` is a blob, and its modification time is its last use. `partial/` contains blobs that are being
-//! written. `stand-ins/<hex>-<architecture>` contains the digest of the substitute manifest for the image `<hex>`: the
-//! equivalent manifest that Docker produced after pulling that image itself.
+//! written. `stand-ins/<hex>-<architecture>` contains the digest of the substitute manifest for the image `<hex>`.
+//!
+//! Substitutes exist because Docker pulls the images that JACO cannot download, and then pushes them to this store. The
+//! push may recompress the layers, so the same image arrives with a different manifest and digest.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

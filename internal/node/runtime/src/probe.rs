@@ -1,5 +1,5 @@
 //! Derives a container's health from its service's probe: HTTP or TCP readiness and liveness checks that the daemon
-//! runs. Pure; [`attempt`] runs the checks.
+//! runs. This module does no I/O; [`attempt`] runs the checks.
 
 pub(crate) mod attempt;
 
@@ -47,7 +47,7 @@ struct CheckState {
     reason: String,
 }
 
-/// The probe state of one run. Times are monotonic.
+/// The probe state of a container since its last start. Times are monotonic.
 #[derive(Debug, Clone)]
 pub(crate) struct Prober {
     probe: Probe,

@@ -102,8 +102,8 @@ fn is_own_observation(view: &View, sender: NodeId, change: &Change<'_>) -> bool 
     put.node == sender && (observed_on == Some(sender) || desired_on == Some(sender))
 }
 
-/// A node may only add itself to a preview's `began_empty_on` set or, after the preview has ended, to its `cleared_by`
-/// set.
+/// A node may only add itself to a preview's `began_empty_on` set (nodes without older volumes under the preview's
+/// name) or, after the preview has ended, to its `cleared_by` set (nodes that have deleted the preview's data).
 fn is_own_preview_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Preview>(change.key) else { return false };
     let mut expected = before.clone();

@@ -14,7 +14,8 @@ mod tests;
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Reports each log sync at most once. Otherwise a single slow sync on an idle node would look like a slow disk.
+/// Measures disk latency from the Raft log's syncs. Each sync is reported at most once, because a single slow sync on
+/// an idle node would otherwise look like a slow disk.
 #[derive(Debug, Default)]
 pub struct SyncMeter(AtomicU64);
 
@@ -72,6 +73,8 @@ impl HostSampler {
             return None;
         }
         let busy = match cgroup::cpu(CGROUP_ROOT.as_ref()) {
+            // The node itself runs in a container with a CPU limit. Only a ratio is needed, so microseconds serve
+            // as ticks.
             Some((cores, micros)) => {
                 CpuTicks { busy: micros, total_ticks: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
             }

@@ -89,9 +89,9 @@ impl MissingData {
                 describe_misplaced(copy, "but the replica's other data is on another node")
             }
             MissingData::OnlyOutdated(copy) => format!(
-                "every eligible node has an outdated or diverged copy of volume {}; add a node, or select a copy \
-                 with `jaco volume use`; `jaco volume list` shows which copies may contain writes that no other copy \
-                 has",
+                "every eligible node has an outdated or diverged copy of volume {}; select a copy with `jaco volume \
+                 use`, or add a node, where the replica will start without this data; `jaco volume list` shows which \
+                 copies may contain writes that no other copy has",
                 copy.name()
             ),
             MissingData::Ambiguous(copies) => {

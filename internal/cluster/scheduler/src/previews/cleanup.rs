@@ -25,8 +25,9 @@ pub fn clean_up_previews(view: &View, term: u64, now_ms: u64) -> Vec<Transaction
     view.list::<Preview>().filter_map(step).collect()
 }
 
-/// Deletes a preview once the cluster time has passed its expiry, because a single wrong clock must not delete data.
-/// The cluster time advances only with a write, so an expiry on the leader's clock first causes a no-op write.
+/// Deletes a preview once the cluster time (the latest time that a majority of the voters' clocks have reached) has
+/// passed its expiry, because a single wrong clock must not delete data. The cluster time advances only with a write,
+/// so an expiry on the leader's clock first causes a no-op write.
 fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
     if view.now_ms() >= preview.expires_at_ms {
         let mut transaction = intent::delete(view, &preview.name, Actor::System.as_str()).ok()?.transaction;

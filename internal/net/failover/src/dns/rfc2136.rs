@@ -59,7 +59,9 @@ impl Rfc2136 {
         let record = |value: &Value, ttl| {
             let data = match value {
                 Value::Address(address) => RData::from(*address),
-                Value::Text(text) => RData::TXT(TXT::try_new([text.as_bytes()].into_iter()).map_err(|error| error.to_string())?),
+                Value::Text(text) => {
+                    RData::TXT(TXT::try_new([text.as_bytes()].into_iter()).map_err(|error| error.to_string())?)
+                }
             };
             Ok::<_, String>(Record::from_rdata(name.clone(), ttl, data))
         };

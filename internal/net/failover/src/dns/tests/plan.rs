@@ -93,7 +93,7 @@ fn the_last_addresses_stay_until_any_node_can_replace_them() {
 fn an_address_family_stays_while_a_node_is_configured_with_it() {
     let cluster = Cluster::new();
     let with_names = |id, hostname, names: &[&str]| Node {
-        public_names: names.iter().map(|name| PublicName::new(name).unwrap()).collect(),
+        public_names: names.iter().map(|name| PublicName::new(*name).unwrap()).collect(),
         ..ready_node(id, hostname).node
     };
     cluster.put(with_names(1, "a", &["198.51.100.1"]));
