@@ -214,7 +214,7 @@ fn rejection(errors: Vec<UserError>) -> Failure {
 }
 
 /// Reads the project paths (bind mount sources with relative paths) and prints how each will be mounted. Returns the
-/// request, and the blobs and builds that it refers to.
+/// request, and the blobs (archives of project files) and builds that it refers to.
 async fn request(
     texts: Texts,
     populated_paths: &BTreeSet<String>,

@@ -190,7 +190,7 @@ name_type!(
     is_compose_key
 );
 name_type!(
-    /// A compose volume key.
+    /// A volume's key: its name under `volumes:` in the compose file, which may differ from its Docker name.
     VolumeName,
     "volume name",
     "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",

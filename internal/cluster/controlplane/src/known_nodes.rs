@@ -2,8 +2,8 @@
 //!
 //! A node that was offline misses the joins of other nodes, one of which may now be the leader. A certificate alone
 //! does not prove membership, because an attacker with a copy of any node's disk can sign certificates. This node
-//! therefore asks the peers in its member list for confirmation. If the list has only one peer, and that peer has been
-//! replaced, [`trusts_certificates`] decides.
+//! therefore asks the peers in its member list for confirmation. If the list has only one peer, and that peer is
+//! unreachable, for example because it was replaced, [`trusts_certificates`] decides.
 
 mod queries;
 

@@ -56,7 +56,7 @@ pub struct Assignment<'a> {
     pub replica: &'a ReplicaId,
     /// The node that will run it.
     pub node: NodeId,
-    /// [`ExclusiveSlot::time_to_stop`] of the container that will run there.
+    /// How long the container that will run there may take to stop ([`ExclusiveSlot::time_to_stop`]).
     pub stop_within: Duration,
     /// Whether the same transaction creates the replica's record.
     pub is_new: bool,
@@ -68,13 +68,14 @@ pub struct Assignment<'a> {
 /// Returns the slot to store for an assignment, or `None` if the stored slot is already correct.
 ///
 /// The slot may be written only if [`may_start`] allows the assignment, with a check that the slot is unchanged, and in
-/// the same transaction as the replica's record. `index` is the view's index. A new epoch (the slot's fencing token) is
-/// at least `index`, so that epochs do not restart after a slot's record is deleted.
+/// the same transaction as the replica's record. `index` is the Raft log index of the cluster state that the decision
+/// is based on. A new epoch (the slot's fencing token) is at least `index`, so that epochs do not restart after a
+/// slot's record is deleted.
 ///
-/// A slot that keeps its owner is rewritten with every new record of the replica. The owner may have released the slot
-/// for the earlier record in a write that is still in flight. That write is then rejected, because it checks the slot's
-/// version. `stop_within` grows immediately, and shrinks only when no container that needs the longer time can be
-/// running on the node.
+/// A slot that keeps its owner is still rewritten whenever the replica's record is created anew. The owner may have
+/// released the slot for the earlier record in a write that is still in flight. That write is then rejected, because it
+/// checks the slot's version. `stop_within` grows immediately, and shrinks only when no container that needs the longer
+/// time can be running on the node.
 pub fn acquire(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
     let Assignment { replica, node, stop_within, is_new, older_containers_stopped } = *assignment;
     if let Some(owned) = slot.filter(|slot| slot.owner == node && !slot.released) {

@@ -127,7 +127,8 @@ impl Admission {
         &self.spec
     }
 
-    /// Returns the uploaded blobs that the apply will read. The API must check that the caller may use them.
+    /// Returns the blobs (uploaded archives of project files) that the apply will read. The API must check that the
+    /// caller may use them.
     pub fn uploaded_blobs(&self) -> Result<Vec<BlobId>, UserError> {
         project_files::uploaded_blobs(&self.spec, &self.request)
     }

@@ -14,7 +14,8 @@ use jaco_types::{
 
 use crate::seeds::{Seeds, check_seeds};
 
-/// Returns the blobs that the apply will read. A dry run precedes the upload and reads none.
+/// Returns the blobs (uploaded archives of project files) that the apply will read. A dry run precedes the upload and
+/// reads none.
 pub(crate) fn uploaded_blobs(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Result<Vec<BlobId>, UserError> {
     if request.dry_run || !spec.needs_projects_level() {
         return Ok(Vec::new());

@@ -66,8 +66,9 @@ impl Api {
         Ok(self.view()?.scoped_to(&caller.deployments))
     }
 
-    /// Returns whether the caller may use a blob. A scoped caller may use it only if a revision of a deployment in its
-    /// scope refers to the blob, or if a caller with the same scope uploaded the blob to this node.
+    /// Returns whether the caller may use a blob (an uploaded archive of project files). A scoped caller may use it
+    /// only if a revision of a deployment in its scope refers to the blob, or if a caller with the same scope uploaded
+    /// the blob to this node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
         let scope = &caller.deployments;
         if !scope.is_limited() {

@@ -73,7 +73,8 @@ pub fn relative_to<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
     path.strip_prefix(parent)?.strip_prefix('/').filter(|rest| !rest.split('/').any(|part| part == ".."))
 }
 
-/// Returns the volume key for a path, such as `data-3f9a1c`. The key identifies existing data, so it must never change.
+/// Returns the key (the name under `volumes:`) of the volume for a path, such as `data-3f9a1c`. The key identifies
+/// existing data, so it must never change.
 pub fn volume_key(path: &str) -> Result<VolumeName, UserError> {
     let words: Vec<&str> = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let name = if words.is_empty() { "project".to_owned() } else { words.join("-") };

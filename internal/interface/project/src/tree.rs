@@ -1,4 +1,4 @@
-//! Lists the files under a project path and packs them into a blob.
+//! Lists the files under a project path and packs them into a blob (a content-addressed archive) for upload.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};

@@ -3,9 +3,10 @@
 //! An anonymous volume has no name in the spec, or is declared by the image. The next container mounts it by the name
 //! that Docker generated, as [`MountSource::Inherited`].
 //!
-//! From feature level 7, such a volume has a record in the cluster state and outlives its containers. Below that level,
-//! `jacod` deletes it with the last container that references it. If a newer image declares its volume at another path,
-//! the new container then lists (*tracks*) the old volume in a label, which keeps it for a rollback.
+//! From feature level 7 (a version of the cluster's stored formats), such a volume has a record in the cluster state
+//! and outlives its containers. Below that level, `jacod` deletes it with the last container that references it. If a
+//! newer image declares its volume at another path, the new container then lists (*tracks*) the old volume in a label,
+//! which keeps it for a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Defines this crate's errors, and maps each to an error code and details for users.
 //!
 //! Each topic has a module with its variants and their conversion to `UserError`. Errors from the cluster state or the
-//! blob store arrive as `UserError` and pass through. Docker errors are in `engine::error`, step errors in
+//! store of project files arrive as `UserError` and pass through. Docker errors are in `engine::error`, step errors in
 //! `act::error`, and errors of interactive commands in `interactive::error`.
 
 mod containers;

@@ -23,7 +23,7 @@ pub enum Component {
     Rotation,
     /// The leader's control loop that obtains domain certificates.
     Issuer,
-    /// Each node's control loops for blobs, secrets and host paths.
+    /// Each node's control loops for uploaded project files, secrets and host paths.
     Files,
     /// Each node's control loop for upgrades.
     Upgrade,

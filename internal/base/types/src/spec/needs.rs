@@ -1,4 +1,8 @@
 //! Lists what a deployment needs from the cluster: blobs, secrets, volumes, host paths, and feature levels.
+//!
+//! A *blob* is an archive of files that `jaco apply` uploaded from the project directory. A *feature level* is a
+//! version of the cluster's stored formats. A deployment can use a feature only when every node supports the level that
+//! introduced it.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +11,12 @@ use super::{ContainerSpec, DeploymentSpec, Mount, ProjectMount, RestartMode, Sec
 use crate::name::{BlobId, SecretName};
 
 impl ContainerSpec {
-    /// Returns the project file mounts.
+    /// Returns the project file mounts (bind mounts with relative paths).
     pub fn project_mounts(&self) -> impl Iterator<Item = &ProjectMount> {
         self.mounts.iter().filter_map(|mount| if let Mount::Project(mount) = mount { Some(mount) } else { None })
     }
 
-    /// Returns the keys of the mounted named volumes.
+    /// Returns the keys (the names under `volumes:` in the compose file) of the mounted named volumes.
     pub fn volumes(&self) -> impl Iterator<Item = &crate::VolumeName> {
         self.mounts
             .iter()
@@ -21,7 +25,8 @@ impl ContainerSpec {
 }
 
 impl DeploymentSpec {
-    /// Returns the blobs that the deployment's containers need.
+    /// Returns the blobs that the deployment's containers need: the mounted project files, the files that volumes are
+    /// populated from (`seeds`), and the data that `--copy-data` uploaded.
     pub fn blobs(&self) -> BTreeSet<&BlobId> {
         let containers = || self.services.values().map(|service| &service.container);
         let mounted = containers()

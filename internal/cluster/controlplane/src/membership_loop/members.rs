@@ -1,6 +1,7 @@
 //! Reconciles Raft membership with the node records, one step at a time.
 //!
-//! Also raises the cluster's feature level, and transfers leadership when this node's disk is slow or full.
+//! Also raises the cluster's feature level (the version of its stored formats), and transfers leadership when this
+//! node's disk is slow or full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Reads the fallback data locations, which a deployment's `RevisionCounter` stores for data that has no [`VolumeCopy`]
 //! record. Does no I/O.
 //!
-//! This covers all data below feature level 7, and sockets and system paths at any level. [`update`] writes the
-//! entries.
+//! This covers all data below feature level 7 (the version of the stored formats that introduced those records), and
+//! sockets and system paths at any level. [`update`] writes the entries.
 //!
 //! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 

@@ -1,4 +1,5 @@
-//! Checks that the cluster has the feature level and secrets that a spec needs, and updates node labels.
+//! Checks that the cluster has the feature level (the version of its stored formats) and the secrets that a spec needs,
+//! and updates node labels.
 
 use std::collections::BTreeMap;
 

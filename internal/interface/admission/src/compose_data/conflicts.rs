@@ -1,4 +1,5 @@
-//! Explains why existing Docker Compose volumes block a first apply, and lists the user's options. Does no I/O.
+//! Explains why a deployment's first apply is rejected when Docker Compose has volumes for the same project, and lists
+//! the user's options, such as copying the data or starting with empty volumes. Does no I/O.
 //!
 //! The `writers` of a volume copy (a volume on one node) are the replicas that own its data, running or not.
 

@@ -1,8 +1,8 @@
 //! Reports Compose projects that may be this project under another name, as set by `docker compose -p`. Does no I/O.
 //!
-//! Containers started from the same directory show that the files are the same. Matching volume keys are weak evidence,
-//! because many projects have a `data` volume. Neither proves that the user wants this data, since one directory may
-//! serve several sites. Nothing is copied until the user names the project.
+//! Containers started from the same directory show that the files are the same. Matching volume keys (the names under
+//! `volumes:`) are weak evidence, because many projects have a `data` volume. Neither proves that the user wants this
+//! data, since one directory may serve several sites. Nothing is copied until the user names the project.
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;

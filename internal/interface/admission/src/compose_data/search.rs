@@ -1,4 +1,8 @@
-//! Builds the query for the Docker Compose volumes that a first apply may refer to, and collects the responses.
+//! Builds the query that asks every node for a project's Docker Compose volumes, and collects the responses.
+//!
+//! When a deployment is applied for the first time, the same project may already have run under Docker Compose. Its
+//! volumes must be found, or the services would silently start without their data. The query also asks which images
+//! Compose runs, so that migrating a database does not upgrade it as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +16,14 @@ use crate::NodeResponses;
 /// What the nodes reported. Each volume is paired with its host.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Volumes under one of the project's names, and volumes that match a `name:` in the spec.
+    /// Volumes of a Compose project that has the deployment's name or the project name that the client sent, and
+    /// volumes whose Docker name is a volume's `name:` in the compose file.
     pub(super) project_volumes: Vec<(String, ComposeVolume)>,
     /// Volumes of other projects that Compose ran from the same directory.
     pub(super) from_directory: Vec<(String, ComposeVolume)>,
-    /// Volumes of other projects that share a key with the spec.
+    /// Volumes of other projects that have the same key (the entry's name under `volumes:`) as one in the spec.
     pub(super) with_same_key: Vec<(String, ComposeVolume)>,
-    /// The image digests that Compose runs. Contains an entry for every tag that was queried.
+    /// The digests of the images that Compose runs. Contains an entry for every tag that was queried.
     pub(super) digests: ReportedDigests,
     /// The nodes that did not respond.
     pub(super) unresponsive: Vec<Node>,
@@ -71,10 +76,14 @@ impl Findings {
     }
 }
 
+/// Returns the query to send to every node. `ComposeData::Leave` is `--empty-compose-data`, with which the user
+/// declines the Compose data.
 pub(super) fn query(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
     let projects = candidate_projects(spec, request);
     let names = fixed_names::given_names(spec);
     let mut query = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
+    // Keep the images that Compose runs, unless the user declines its data, names the deployment with `-p`
+    // (`is_second`), or requests the newest images: all of them with `--pull`, or one tag with `pull_policy: always`.
     if request.compose_data() != ComposeData::Leave && !request.is_second && !request.pull {
         let tags = |always: bool| {
             let services =

@@ -18,8 +18,8 @@ pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut 
             || services.values().any(|(service, _)| service.depends_on.contains_key(name));
         let Some((service, _)) = services.get_mut(name) else {
             let text = format!(
-                "the submitted compose file has no service for template `{name}`; apply the project with `jaco \
-                 apply`"
+                "the submitted compose file lacks the service that `jaco apply` generates for sandbox template \
+                 `{name}`; submit the project with `jaco apply` instead of calling the API directly"
             );
             report.error(ErrorCode::UnknownService, &entry.position, text);
             continue;

@@ -87,7 +87,7 @@ impl Runtime {
         Ok(projects)
     }
 
-    /// Returns the volumes that Compose created for this volume key, each with its project.
+    /// Returns the volumes that Compose created for this key of a compose file's `volumes`, each with its project.
     pub async fn compose_volumes_with_key(&self, key: &str) -> Result<BTreeMap<String, String>, UserError> {
         let mut volumes = self.engine().volumes(VOLUME_LABEL, key).await?;
         volumes.retain(|volume| !volume.labels.contains_key(label::CLUSTER_ID));
