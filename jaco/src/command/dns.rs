@@ -15,7 +15,7 @@ use crate::text::parse_duration;
 use crate::view::failover::{DnsList, dns_logged_in, dns_logged_out, dns_name_added, dns_name_removed};
 
 /// The default timeout for commands that make several requests to a provider.
-const PROVIDER_TIMEOUT: Duration = Duration::from_secs(120);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Subcommands of `dns`.
 #[derive(Debug, Subcommand)]

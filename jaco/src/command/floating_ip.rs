@@ -11,8 +11,8 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::failover::{FloatingIps, floating_ip_active, floating_ip_removed};
 
-/// Long enough for two runs of a hook: the check and the assignment.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Longer than the timeout of a hook.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Subcommands of `floating-ip`.
 #[derive(Debug, Subcommand)]

@@ -88,7 +88,9 @@ fn is_host_bridge(name: &str) -> bool {
 /// over one that has one: a private address next to a public one often belongs to the provider, and other servers
 /// cannot reach it. Within an interface, the first address is the primary one, and later ones may be floating IPs.
 pub(crate) fn candidates(interfaces: &[Interface]) -> Vec<&Interface> {
-    let is_uplink = |name: &str| interfaces.iter().any(|other| other.name == name && is_public(other.address));
+    let is_uplink = |name: &str| {
+        interfaces.iter().any(|other| other.name == name && jaco_types::is_public_address(other.address.into()))
+    };
     let mut found: Vec<_> = usable(interfaces).collect();
     found.sort_by_key(|&interface| {
         (is_host_bridge(&interface.name), rank(interface), is_uplink(&interface.name), &interface.name)
@@ -161,14 +163,6 @@ fn no_private_address(interfaces: &[Interface], listen: u16, cluster: u16) -> St
     )
 }
 
-fn is_public(address: Ipv4Addr) -> bool {
-    !(address.is_loopback()
-        || address.is_link_local()
-        || address.is_unspecified()
-        || address.is_private()
-        || is_cgnat(address))
-}
-
 /// Returns one of the host's public addresses. It is never selected automatically, because that could accidentally
 /// expose the cluster's ports to the internet.
 fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
@@ -177,7 +171,9 @@ fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
 
 /// Returns the interfaces that have a public address.
 pub(crate) fn public_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
-    interfaces.iter().filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))
+    interfaces
+        .iter()
+        .filter(|interface| !is_virtual(&interface.name) && jaco_types::is_public_address(interface.address.into()))
 }
 
 /// 100.64.0.0/10, RFC 6598: carrier-grade NAT, used by overlay networks.

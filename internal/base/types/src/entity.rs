@@ -52,7 +52,7 @@ pub use credentials::{RegistryCredential, Secret};
 pub use dashboard::{DashboardLogin, DashboardSite};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use encrypted::{EncryptedValues, RevisionTexts};
-pub use failover::{DnsName, DnsZone, FloatingIp};
+pub use failover::{DnsName, DnsZone, FloatingIp, is_public_address};
 pub use image::{LatePin, PushedImage};
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::reboot::{RebootPlanner, current_node, finish, store};
+use jaco_scheduler::reboot::{RebootPlanner, current_node, finish, may_go_down, store};
 use jaco_state::{Leadership, ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::{Actor, CLUSTER_KEY, Component, NodeId, Reboot, RebootStep};
@@ -49,19 +49,19 @@ impl<H: RebootHost> LoopBody for RebootPass<H> {
             return Ok(());
         }
         context.run_again_at(Instant::now() + ACTIVE_INTERVAL);
-        if let Leadership::Leader { term } = self.store.leadership() {
-            let members = self.raft.status().members;
-            let voters = Vec::from_iter(members.iter().filter(|member| member.voter).map(|member| member.node_id));
-            if let Some(transaction) = self.planner.pass(&view, term, &voters, self.started.elapsed()) {
-                return commit(&self.store, transaction).await.map(drop);
-            }
+        let members = self.raft.status().members;
+        let voters = Vec::from_iter(members.iter().filter(|member| member.voter).map(|member| member.node_id));
+        if let Leadership::Leader { term } = self.store.leadership()
+            && let Some(transaction) = self.planner.pass(&view, term, &voters, self.started.elapsed())
+        {
+            return commit(&self.store, transaction).await.map(drop);
         }
         if own_step(&view, self.node).is_none() {
             return Ok(());
         }
         // A stale view could show a reboot that has since been canceled.
         let view = self.store.linearizable_view().await?;
-        match own_step(&view, self.node).and_then(|reboot| take_step(&view, reboot, &self.host)) {
+        match own_step(&view, self.node).and_then(|reboot| take_step(&view, reboot, &voters, &self.host)) {
             Some(transaction) => commit(&self.store, transaction).await.map(drop),
             None => Ok(()),
         }
@@ -77,7 +77,12 @@ fn own_step(view: &View, node: NodeId) -> Option<&Reboot> {
 }
 
 /// Reboots the host if that is due, and returns what there is to report.
-fn take_step(view: &View, reboot: &Reboot, host: &impl RebootHost) -> Option<jaco_state::Transaction> {
+fn take_step(
+    view: &View,
+    reboot: &Reboot,
+    voters: &[NodeId],
+    host: &impl RebootHost,
+) -> Option<jaco_state::Transaction> {
     let fail = |reason: &str| Some(finish(view, reboot, RebootStep::Failed, reason, Actor::System));
     let boot_id = match host.boot_id() {
         Ok(boot_id) => boot_id,
@@ -93,7 +98,9 @@ fn take_step(view: &View, reboot: &Reboot, host: &impl RebootHost) -> Option<jac
         }
         RebootStep::Rebooting => {
             // This also fails once the shutdown has closed the socket, so it is left to the step's timeout.
-            if let Err(error) = host.reboot() {
+            if may_go_down(view, reboot, voters)
+                && let Err(error) = host.reboot()
+            {
                 tracing::debug!(%error, "cannot request a reboot");
             }
             None
@@ -168,7 +175,8 @@ mod tests {
             for _ in 0..3 {
                 let view = cluster.view();
                 assert!(own_step(&view, NodeId(1)).is_none());
-                if let Some(transaction) = own_step(&view, NodeId(2)).and_then(|reboot| take_step(&view, reboot, host))
+                if let Some(transaction) =
+                    own_step(&view, NodeId(2)).and_then(|reboot| take_step(&view, reboot, &[NodeId(1)], host))
                 {
                     cluster.commit(transaction).unwrap();
                 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jaco_state::View;
 use jaco_types::{
     Amounts, CPUS, Hostname, MEMORY, Node, NodeId, NodeOperation, NodeOperationKind, NodeSchedulability, NodeState,
-    NodeStatus, ReplicaDesired, ReplicaObserved, Reschedule, ServiceSpec,
+    NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState, Reschedule, ServiceSpec,
 };
 
 use crate::facts::Facts;
@@ -53,6 +53,8 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) is_cordoned: bool,
     /// Whether an operator has requested a drain or removal.
     pub(crate) has_operation: bool,
+    /// See [`NodeOperation::is_reboot`].
+    is_rebooting: bool,
     /// Whether an operator has requested a removal or a drain with `--force`. The scheduler does not wait for work in
     /// progress on such a node.
     pub(crate) is_abandoned: bool,
@@ -295,6 +297,7 @@ fn read_node<'a>(
         state,
         is_cordoned: node.cordoned,
         has_operation: operation.is_some(),
+        is_rebooting: operation.is_some_and(|operation| operation.is_reboot),
         is_abandoned: is_draining
             && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
@@ -314,9 +317,19 @@ fn read_node<'a>(
     }
 }
 
+/// Whether the replica has run to completion on its node, as a migration does.
+pub(crate) fn has_completed(view: &View, record: &ReplicaDesired) -> bool {
+    let observed = view.get::<ReplicaObserved>(record.id.as_str());
+    observed.is_some_and(|observed| observed.node == record.node && observed.state == ReplicaState::Completed)
+}
+
 /// Whether a replica may be rescheduled when its node is drained or down. A stateful replica stays with its data unless
 /// the manifest or an operator allows rescheduling.
 pub(crate) fn may_reschedule(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
+    let is_rebooting = cluster.get(record.node).is_some_and(|node| node.is_rebooting);
+    if is_rebooting && (cluster.is_stateful(spec, record) || has_completed(cluster.view, record)) {
+        return false;
+    }
     cluster.is_forced(record.node)
         || match spec.reschedule {
             Reschedule::Always => true,

@@ -49,6 +49,7 @@ pub use host_access::{AdmittedService, AllowedBinds, authorize_host_access};
 pub use init::init;
 pub use joins::{Admission, JoiningNode, MAX_JOIN_TOKEN_TTL, admit, issue_join_token, join};
 pub use lost_copies::{RestoreTargets, restore_targets};
+pub(crate) use membership::request_reboot_drain;
 pub use membership::{cordon, find_node, request_node_operation, uncordon};
 pub use networks::{create_network, remove_network};
 pub use one_off::one_off_node;

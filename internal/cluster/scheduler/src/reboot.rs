@@ -13,13 +13,13 @@ use std::time::Duration;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Actor, CLUSTER_KEY, DnsName, FloatingIp, Node, NodeId, NodeOperation, NodeOperationKind, NodeState, NodeStatus,
-    Reboot, RebootStep, ReplicaDesired, ReplicaObserved, ReplicaState, UserError, service_key,
+    Reboot, RebootStep, ReplicaDesired, ReplicaObserved, ReplicaState, service_key,
 };
 
 pub use request::{RebootRequest, cancel, interruptions};
 
 use crate::error::RebootError;
-use crate::intent::{find_node, request_node_operation};
+use crate::intent::{find_node, request_reboot_drain};
 use crate::node_operations::{end_drain, remaining};
 use crate::traffic::{accepts_traffic, dns_addresses, next_holder};
 use crate::unmovable_replicas;
@@ -71,18 +71,22 @@ fn advance(
 ) -> Result<Option<Transaction>, String> {
     let node = current_node(view, reboot).ok_or("the node has left the cluster")?;
     let operation = view.get::<NodeOperation>(&node.id.to_string());
-    let message = |error: UserError| error.message;
     let (timeout, hold) = match (reboot.step, operation) {
         (_, Some(operation)) if operation.kind == NodeOperationKind::Remove => {
             return Err("the node is being removed".into());
         }
         (RebootStep::Draining, None) => return Err("the node was uncordoned during its drain".into()),
-        (RebootStep::Draining, Some(operation)) if operation.timed_out => {
+        // A job may run for longer than a drain waits.
+        (RebootStep::Draining, Some(operation))
+            if operation.timed_out && remaining(view, operation) > runs(view, node.id).count() =>
+        {
             return Err("its replicas did not start on other nodes in time; see `jaco status`".into());
         }
         (RebootStep::Recovering, _) if reboot.owns_drain => {
             let mut transaction = store(view, Reboot { owns_drain: false, ..reboot.clone() }, Actor::System);
-            end_drain(&mut transaction, view, node.id);
+            if operation.is_some_and(|drain| drain.is_reboot) {
+                end_drain(&mut transaction, view, node.id);
+            }
             return Ok(Some(transaction));
         }
         (RebootStep::Checking, _) => (CHECK_TIMEOUT, Duration::ZERO),
@@ -94,12 +98,16 @@ fn advance(
         (RebootStep::Rebooting | RebootStep::Recovering, _) => (STEP_TIMEOUT, RECOVERY_PERIOD),
         (RebootStep::Succeeded | RebootStep::Failed | RebootStep::Canceled, _) => return Ok(None),
     };
-    if let Some(awaited) = awaited(view, reboot) {
-        timers.ready_since = None;
+    let awaited = awaited(view, reboot);
+    // A TTL keeps running out while a replica starts.
+    let is_ready =
+        if reboot.step == RebootStep::Draining { awaited_traffic(view, node.id).is_none() } else { awaited.is_none() };
+    timers.ready_since = timers.ready_since.or(Some(now)).filter(|_| is_ready);
+    if let Some(awaited) = awaited {
         let has_timed_out = now.saturating_sub(timers.started_at) >= timeout + hold;
         return if has_timed_out { Err(format!("timed out waiting for {awaited}")) } else { Ok(None) };
     }
-    if now.saturating_sub(*timers.ready_since.get_or_insert(now)) < hold {
+    if timers.ready_since.is_none_or(|since| now.saturating_sub(since) < hold) {
         return Ok(None);
     }
     if reboot.step == RebootStep::Recovering {
@@ -121,17 +129,13 @@ fn advance(
         transaction.audit("reboot_started", [("hostname", node.hostname.as_str())]);
         return Ok(Some(transaction));
     }
-    let drain = request_node_operation(
-        view,
-        &node.hostname,
-        NodeOperationKind::Drain,
-        false,
-        view.now_ms(),
-        &reboot.requested_by,
-    );
-    let mut transaction = drain.map_err(message)?;
+    let mut transaction = request_reboot_drain(view, node, &reboot.requested_by).map_err(|error| error.message)?;
     transaction.check_unchanged::<Reboot>(CLUSTER_KEY, view.version::<Reboot>(CLUSTER_KEY));
-    transaction.put(Reboot { step: RebootStep::Draining, owns_drain: operation.is_none(), ..reboot.clone() });
+    transaction.put(Reboot {
+        step: RebootStep::Draining,
+        owns_drain: operation.is_none_or(|operation| operation.is_reboot),
+        ..reboot.clone()
+    });
     Ok(Some(transaction))
 }
 
@@ -159,7 +163,15 @@ pub fn awaited(view: &View, reboot: &Reboot) -> Option<String> {
     }
 }
 
+/// Returns the job runs on a node. They cannot move.
+fn runs(view: &View, node: NodeId) -> impl Iterator<Item = &ReplicaDesired> {
+    view.on_node::<ReplicaDesired>(node).filter(|replica| replica.is_run())
+}
+
 fn awaited_replicas(view: &View, node: NodeId) -> Option<String> {
+    if let Some(run) = runs(view, node).next() {
+        return Some(format!("job {} to finish", service_key(&run.deployment, &run.service)));
+    }
     let unmovable = unmovable_replicas(view, node);
     let is_moving = view.get(&node.to_string()).is_some_and(|operation| remaining(view, operation) > 0);
     let is_stopping = view.on_node::<ReplicaObserved>(node).any(|replica| !unmovable.contains_key(&replica.id));
@@ -186,7 +198,7 @@ fn managed_names(view: &View) -> impl Iterator<Item = &DnsName> {
     view.list::<DnsName>().filter(|name| !name.is_paused)
 }
 
-/// Whether other nodes can replace each of this node's addresses in DNS.
+/// Whether the node has addresses for DNS, and other nodes can replace each of them.
 fn has_peer_in_dns(view: &View, node: NodeId) -> bool {
     let owners = dns_addresses(view);
     let has_peer = |is_ipv4| {
@@ -194,7 +206,8 @@ fn has_peer_in_dns(view: &View, node: NodeId) -> bool {
             .iter()
             .any(|(address, other)| address.is_ipv4() == is_ipv4 && *other != node && accepts_traffic(view, *other))
     };
-    owners.iter().filter(|(_, owner)| **owner == node).all(|(address, _)| has_peer(address.is_ipv4()))
+    let mut own = owners.iter().filter(|(_, owner)| **owner == node).peekable();
+    own.peek().is_some() && own.all(|(address, _)| has_peer(address.is_ipv4()))
 }
 
 /// Returns the services that have a replica that is neither running nor completed. Job runs do not count.
@@ -225,11 +238,20 @@ fn check_node(view: &View, node: &Node, voters: &[NodeId], allow_quorum_loss: bo
     if !is_responsive(view, node.id) {
         return Err(RebootError::Unresponsive(hostname));
     }
-    let remaining = voters.iter().filter(|voter| **voter != node.id && is_responsive(view, **voter)).count();
+    // After a canceled reboot, a node still responds while it shuts down.
+    let is_rebooting =
+        |voter: NodeId| view.get::<NodeOperation>(&voter.to_string()).is_some_and(|drain| drain.is_reboot);
+    let stays_up = |voter: &&NodeId| **voter != node.id && is_responsive(view, **voter) && !is_rebooting(**voter);
+    let remaining = voters.iter().filter(stays_up).count();
     if remaining <= voters.len() / 2 && !allow_quorum_loss && view.count::<Node>() > 1 {
         return Err(RebootError::QuorumAtRisk { hostname, remaining, voters: voters.len() });
     }
     Ok(())
+}
+
+/// Whether the current node may go down now. It may learn of its turn long after the leader has checked that.
+pub fn may_go_down(view: &View, reboot: &Reboot, voters: &[NodeId]) -> bool {
+    current_node(view, reboot).is_some_and(|node| check_node(view, node, voters, reboot.allow_quorum_loss).is_ok())
 }
 
 /// Returns the node that is being rebooted.
@@ -248,11 +270,8 @@ pub fn store(view: &View, reboot: Reboot, actor: impl Into<Actor>) -> Transactio
 /// be about to go down.
 pub fn finish(view: &View, reboot: &Reboot, step: RebootStep, reason: &str, actor: impl Into<Actor>) -> Transaction {
     let hostname = reboot.current().map(ToString::to_string).unwrap_or_default();
-    let is_drained = |node: &&Node| {
-        let operation = view.get::<NodeOperation>(&node.id.to_string());
-        reboot.owns_drain && operation.is_some_and(|operation| operation.kind == NodeOperationKind::Drain)
-    };
-    let drained = current_node(view, reboot).filter(is_drained);
+    let drain = current_node(view, reboot).and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
+    let drained = drain.filter(|drain| reboot.owns_drain && drain.is_reboot);
     let stays_drained = drained.is_some() && reboot.step == RebootStep::Rebooting;
     let message = match stays_drained {
         true => format!("{reason}; once the node is back, run `jaco node uncordon {hostname}`"),
@@ -261,8 +280,15 @@ pub fn finish(view: &View, reboot: &Reboot, step: RebootStep, reason: &str, acto
     let details = [("result", step.to_string()), ("hostname", hostname), ("reason", message.clone())];
     let mut transaction = store(view, Reboot { step, message, owns_drain: false, ..reboot.clone() }, actor);
     transaction.audit("reboot_finished", details.into_iter().filter(|(_, value)| !value.is_empty()));
-    if let Some(node) = drained.filter(|_| !stays_drained) {
-        end_drain(&mut transaction, view, node.id);
+    match drained {
+        Some(drain) if !stays_drained => end_drain(&mut transaction, view, drain.node),
+        // The node may never return, so `reschedule: always` applies again.
+        Some(drain) if step == RebootStep::Failed => {
+            let key = drain.node.to_string();
+            transaction.check_unchanged::<NodeOperation>(key.as_str(), view.version::<NodeOperation>(&key));
+            transaction.put(NodeOperation { is_reboot: false, ..drain.clone() });
+        }
+        Some(_) | None => {}
     }
     transaction
 }

@@ -11,7 +11,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, FloatingIp, Node, NodeId, NodeOperation, NodeState, NodeStatus, Stored};
+use jaco_types::{
+    Actor, FloatingIp, Node, NodeId, NodeOperation, NodeState, NodeStatus, PublicName, Stored, is_public_address,
+};
 
 use crate::liveness::{Sessions, UNREACHABLE_TIMEOUT};
 
@@ -106,7 +108,11 @@ pub fn dns_addresses(view: &View) -> BTreeMap<IpAddr, NodeId> {
 /// The addresses in `public_names` take precedence, because a node behind NAT has its public address on no interface.
 fn public_addresses(view: &View, node: &Node) -> Vec<IpAddr> {
     let is_own = |address: &IpAddr| view.get::<FloatingIp>(&address.to_string()).is_none();
-    let named = Vec::from_iter(node.public_names.iter().filter_map(|name| name.as_str().parse().ok()).filter(is_own));
+    // The list may also contain the address of a tunnel, or of a load balancer in front of several nodes.
+    let is_shared =
+        |name: &PublicName| view.list::<Node>().any(|other| other.id != node.id && other.public_names.contains(name));
+    let named = node.public_names.iter().filter(|name| !is_shared(name)).filter_map(|name| name.as_str().parse().ok());
+    let named = Vec::from_iter(named.filter(|address| is_public_address(*address) && is_own(address)));
     if !named.is_empty() {
         return named;
     }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
-/// Twice the maximum size of the route cache.
+/// Twice the largest routing table that the daemon caches on disk.
 const MAX_MESSAGE_BYTES: usize = 128 << 20;
 const MAX_DESCRIPTORS: usize = 16;
 

@@ -95,3 +95,13 @@ pub struct DnsName {
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
 }
+
+/// Whether clients on the internet could reach this address.
+pub fn is_public_address(address: IpAddr) -> bool {
+    let is_private = match address {
+        // 100.64.0.0/10 is for carrier-grade NAT, and is used by VPNs such as Tailscale.
+        IpAddr::V4(v4) => v4.is_private() || v4.is_link_local() || matches!(v4.octets(), [100, 64..128, ..]),
+        IpAddr::V6(v6) => v6.is_unique_local() || v6.is_unicast_link_local(),
+    };
+    !is_private && !address.is_loopback() && !address.is_unspecified()
+}

@@ -81,6 +81,10 @@ pub struct NodeOperation {
     /// retries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timed_out: bool,
+    /// Whether this drain prepares a reboot. The node is about to go down and come back, so stateful and completed
+    /// replicas stay on it, even with `reschedule: always`. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_reboot: bool,
 }
 
 /// A replica that was rescheduled during a node drain or removal.

@@ -507,3 +507,29 @@ fn a_node_changes_only_its_own_part_of_a_floating_ip() {
     }
     assert!(authorized(&scene, "system", |t| done(t.delete::<FloatingIp>("192.0.2.100"))).is_err());
 }
+
+#[test]
+fn a_node_reports_only_its_own_reboot() {
+    use jaco_types::{Reboot, RebootStep};
+    let scene = scene();
+    let hostname = |node| scene.store.view().hostname(node).unwrap().clone();
+    let reboot = |current, next| Reboot {
+        id: 1,
+        requested_by: "local".to_owned(),
+        nodes: vec![hostname(current), hostname(next)],
+        completed: 0,
+        step: RebootStep::Rebooting,
+        boot_id: String::new(),
+        owns_drain: false,
+        allow_quorum_loss: false,
+        ignored_services: [].into(),
+        message: String::new(),
+    };
+    let may_write = |reboot| authorized(&scene, "system", |t| done(t.put::<Reboot>(reboot))).is_ok();
+    assert!(!may_write(reboot(FROM, OTHER)));
+    for (stored, is_own) in [(reboot(FROM, OTHER), true), (reboot(OTHER, FROM), false)] {
+        scene.store.write(|t| done(t.put(stored.clone()))).unwrap();
+        assert_eq!(may_write(Reboot { step: RebootStep::Recovering, ..stored.clone() }), is_own);
+        assert!(!may_write(Reboot { completed: 1, ..stored }));
+    }
+}

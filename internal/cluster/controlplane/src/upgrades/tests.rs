@@ -81,3 +81,20 @@ async fn the_lock_expires_when_its_node_does_not_start_or_finish() {
         assert_eq!(starts.swap(0, Ordering::Relaxed) > 0, state == UpgradeState::Requested);
     }
 }
+
+#[tokio::test]
+async fn upgrades_and_reboots_exclude_each_other() {
+    let store = cluster(ClusterMeta::FAILOVER_LEVEL);
+    let reboot = crate::reboot::RebootRequest {
+        hostnames: Vec::new(),
+        allow_quorum_loss: true,
+        voters: Vec::new(),
+        last: Vec::new(),
+        identity: "local".into(),
+    };
+    step(&store, begin(1, 1)).await.unwrap();
+    assert_eq!(reboot.plan(&store.view()).err().unwrap().code, ErrorCode::Conflict);
+    step(&store, done(1)).await.unwrap();
+    store.commit(reboot.plan(&store.view()).unwrap().1).unwrap();
+    assert_eq!([step(&store, request(2, "a")).await, step(&store, begin(3, 2)).await], [Err(ErrorCode::Conflict); 2]);
+}

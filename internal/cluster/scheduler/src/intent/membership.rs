@@ -23,7 +23,28 @@ pub fn request_node_operation(
     now_ms: u64,
     actor: &str,
 ) -> Result<Transaction, UserError> {
-    let node = find_node(view, hostname)?;
+    let (mut transaction, operation) = plan_operation(view, find_node(view, hostname)?, (kind, force), now_ms, actor)?;
+    transaction.put(operation);
+    Ok(transaction)
+}
+
+/// Requests the drain that precedes a reboot. An operator's earlier drain continues as it is.
+pub(crate) fn request_reboot_drain(view: &View, node: &Node, actor: &str) -> Result<Transaction, UserError> {
+    let (mut transaction, operation) =
+        plan_operation(view, node, (NodeOperationKind::Drain, false), view.now_ms(), actor)?;
+    let is_reboot = view.get::<NodeOperation>(&node.id.to_string()).is_none_or(|existing| existing.is_reboot);
+    transaction.put(NodeOperation { is_reboot, ..operation });
+    Ok(transaction)
+}
+
+/// Returns the operation, and the transaction that the caller adds it to.
+fn plan_operation(
+    view: &View,
+    node: &Node,
+    (kind, force): (NodeOperationKind, bool),
+    now_ms: u64,
+    actor: &str,
+) -> Result<(Transaction, NodeOperation), UserError> {
     let key = node.id.to_string();
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<NodeOperation>(key.clone(), view.version::<NodeOperation>(&key));
@@ -44,7 +65,7 @@ pub fn request_node_operation(
         existing.is_some_and(|existing| !existing.timed_out && existing.kind >= kind && (existing.force || !force));
     if !is_repeated {
         let removes = (kind == NodeOperationKind::Remove).to_string();
-        let payload = [("hostname", hostname.to_string()), ("remove", removes), ("forced", force.to_string())];
+        let payload = [("hostname", node.hostname.to_string()), ("remove", removes), ("forced", force.to_string())];
         transaction.audit("node_drain", payload);
     }
     let replicas = assigned_replicas(view, node.id);
@@ -54,6 +75,7 @@ pub fn request_node_operation(
             // A forced drain leaves the data on the node, so it does not imply consent to a forced removal.
             force: force || (existing.force && existing.kind >= kind),
             timed_out: false,
+            is_reboot: false,
             requested_by: if is_repeated { existing.requested_by.clone() } else { actor.to_owned() },
             requested_at_ms: if existing.timed_out { now_ms } else { existing.requested_at_ms },
             replicas: existing.replicas.iter().cloned().collect::<BTreeSet<_>>().union(&replicas).cloned().collect(),
@@ -69,9 +91,9 @@ pub fn request_node_operation(
             migrated: Vec::new(),
             dropped: Vec::new(),
             timed_out: false,
+            is_reboot: false,
         },
     };
-    transaction.put(operation);
     // A node without this record has never reported its status. Do not create the record, so that
     // `remove_never_reported` can still release the node's name.
     if view.get::<NodeSchedulability>(&key).is_some() {
@@ -87,7 +109,7 @@ pub fn request_node_operation(
         transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
         transaction.put(NodeStatus { state, ..status.clone() });
     }
-    Ok(transaction)
+    Ok((transaction, operation))
 }
 
 /// Rejects the removal of the last node. The transaction checks that another node remains, because that node could be

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    CLUSTER_KEY, ClusterMeta, FloatingIp, Hostname, Node, NodeId, NodeOperationKind, Placement, Reboot, RebootStep,
-    ReplaceOrder, ReplicaDesired, Upgrade, UserError, service_key,
+    CLUSTER_KEY, ClusterMeta, FloatingIp, Hostname, Node, NodeId, Placement, Reboot, RebootStep, ReplaceOrder,
+    ReplicaDesired, Sandbox, Upgrade, UserError, service_key,
 };
 
 use super::{check_node, finish, store, unhealthy_services};
-use crate::cluster::Cluster;
+use crate::cluster::has_completed;
 use crate::error::{MissingFeature, RebootError};
-use crate::intent::{find_node, request_node_operation};
+use crate::intent::{find_node, request_reboot_drain};
 use crate::unmovable_replicas;
 
 /// A request to reboot nodes.
@@ -87,36 +87,37 @@ pub fn cancel(view: &View, identity: &str) -> Result<Transaction, UserError> {
     Ok(finish(view, reboot, RebootStep::Canceled, &format!("canceled by {identity}"), identity))
 }
 
-/// Returns the services and floating IPs that a reboot of this node would interrupt, each with the reason.
+/// Returns what a reboot of this node would interrupt or wait for, each with an explanation.
 pub fn interruptions(view: &View, hostname: &Hostname) -> BTreeMap<String, String> {
-    let drain = request_node_operation(view, hostname, NodeOperationKind::Drain, false, view.now_ms(), "local");
-    let (Ok(node), Some(drained)) = (find_node(view, hostname), drain.ok().and_then(|drain| view.with(drain).ok()))
-    else {
-        return BTreeMap::new();
-    };
-    let (unmovable, cluster) = (unmovable_replicas(&drained, node.id), Cluster::with_load(&drained));
-    let interruption = |replica: &ReplicaDesired| {
+    let simulate = |node| Some((node, view.with(request_reboot_drain(view, node, "local").ok()?).ok()?));
+    let Some((node, drained)) = find_node(view, hostname).ok().and_then(simulate) else { return BTreeMap::new() };
+    let unmovable = unmovable_replicas(&drained, node.id);
+    let effect = |replica: &ReplicaDesired| {
+        if replica.is_run() {
+            return Some("is running, and must finish first".to_owned());
+        }
         let service = view.active_spec(&replica.deployment)?.services.get(&replica.service)?;
         let mut peers = view.replicas_of(&replica.deployment).filter(|peer| peer.service == replica.service);
         let has_peer = peers.any(|peer| peer.node != node.id);
-        let reason = match unmovable.get(&replica.id) {
-            Some(reason) if has_peer => format!("one of its replicas pauses, because {reason}"),
-            Some(reason) => format!("pauses, because {reason}"),
-            None if cluster.is_stateful(service, replica) && service.placement != Placement::Global => {
-                "restarts on another node without its data, because it has `reschedule: always`".to_owned()
+        match unmovable.get(&replica.id) {
+            _ if has_completed(view, replica) => None,
+            Some(reason) if has_peer => Some(format!("loses a replica meanwhile, because {reason}")),
+            Some(reason) => Some(format!("pauses, because {reason}")),
+            None if has_peer => None,
+            None if service.placement == Placement::Global => {
+                Some("pauses, because it runs on no other node".to_owned())
             }
-            None if has_peer => return None,
-            None if service.placement == Placement::Global => "pauses, because it runs on no other node".to_owned(),
-            None if service.reschedule_order() == ReplaceOrder::StopFirst => {
-                "pauses until it has started on another node".to_owned()
-            }
-            None => return None,
-        };
-        Some((service_key(&replica.deployment, &replica.service), reason))
+            None => (service.reschedule_order() == ReplaceOrder::StopFirst)
+                .then(|| "pauses until it has started on another node".to_owned()),
+        }
     };
-    let services = view.on_node::<ReplicaDesired>(node.id).filter(|replica| !replica.is_run()).filter_map(interruption);
-    let addresses = view.list::<FloatingIp>().filter(|ip| ip.candidates.iter().eq([&node.id]));
-    services
-        .chain(addresses.map(|ip| (ip.address.to_string(), "pauses, because no other node can hold it".to_owned())))
-        .collect()
+    let named = |replica: &ReplicaDesired| Some((service_key(&replica.deployment, &replica.service), effect(replica)?));
+    let mut found = BTreeMap::from_iter(view.on_node::<ReplicaDesired>(node.id).filter_map(named));
+    for ip in view.list::<FloatingIp>().filter(|ip| ip.candidates.iter().eq([&node.id])) {
+        found.insert(ip.address.to_string(), "pauses, because no other node can hold it".to_owned());
+    }
+    let sandboxes =
+        view.list::<Sandbox>().filter(|sandbox| sandbox.node == node.id && sandbox.stopped.is_none()).count();
+    found.extend((sandboxes > 0).then(|| ("sandboxes".to_owned(), format!("stop; {sandboxes} running"))));
+    found
 }

@@ -5,10 +5,11 @@ use jaco_testkit::{
     TestStore, cluster_meta, cluster_store, deployed, deployment_spec, hostname, ready_node, replica_desired,
     replica_observed, service,
 };
-use jaco_types::{ClusterMeta, ErrorCode, Reschedule, ServiceSpec};
+use jaco_types::{ClusterMeta, ErrorCode, Reschedule, ServiceSpec, UserError};
 
 use super::RebootStep::{Canceled, Checking, Draining, Failed, Rebooting, Recovering, Succeeded};
 use super::*;
+use crate::intent::request_node_operation;
 
 const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -219,4 +220,35 @@ fn one_reboot_runs_at_a_time_and_a_cancellation_ends_its_drain() {
     assert_eq!((rig.check(), rig.is_drained(1)), (Draining, true));
     rig.cluster.commit(cancel(&rig.cluster.view(), "admin").unwrap()).unwrap();
     assert_eq!((rig.run(60), rig.is_drained(1)), (Canceled, false));
+}
+
+#[test]
+fn data_and_completed_work_stay_on_a_rebooting_node_even_with_reschedule_always() {
+    let rig = Rig::new();
+    let always = ServiceSpec { reschedule: Reschedule::Always, ..service("db:1", 1) };
+    let cache = deployed(deployment_spec("cache", [("db", always)]));
+    let db = replica_desired(&cache.revision, "db", 0, &ready_node(1, "a").node);
+    let observed = ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&db, ReplicaState::Running) };
+    rig.write(|transaction| cache.put_into(transaction.put(db).put(observed)));
+    rig.observe(&rig.web, ReplicaState::Completed);
+    let view = rig.cluster.view();
+    assert_eq!(Vec::from_iter(interruptions(&view, &hostname("a")).into_keys()), ["cache/db", "shop/db"]);
+    let staying =
+        |drain: Result<_, UserError>| unmovable_replicas(&view.with(drain.unwrap()).unwrap(), NodeId(1)).len();
+    assert_eq!(staying(request_reboot_drain(&view, &ready_node(1, "a").node, "admin")), 3);
+    assert_eq!(staying(request_node_operation(&view, &hostname("a"), NodeOperationKind::Drain, false, 1, "admin")), 1);
+}
+
+#[test]
+fn a_node_that_may_still_be_shutting_down_does_not_count_toward_the_quorum() {
+    let mut rig = Rig::new();
+    rig.start(&request(&["c"])).unwrap();
+    assert_eq!(rig.check(), Rebooting);
+    assert!(may_go_down(&rig.cluster.view(), &rig.reboot(), &VOTERS));
+    rig.set_state(1, NodeState::Unreachable);
+    assert!(!may_go_down(&rig.cluster.view(), &rig.reboot(), &VOTERS));
+    rig.set_state(1, NodeState::Ready);
+    rig.cluster.commit(cancel(&rig.cluster.view(), "admin").unwrap()).unwrap();
+    assert!(rig.start(&request(&["b"])).unwrap_err().message.contains("only 1 of 3"));
+    assert!(rig.start(&request(&["c"])).is_ok());
 }

@@ -15,6 +15,7 @@ pub(super) fn operate(world: &World, name: &str, kind: NodeOperationKind, force:
         migrated: Vec::new(),
         dropped: Vec::new(),
         timed_out: false,
+        is_reboot: false,
     });
     world.commit(transaction).unwrap();
 }

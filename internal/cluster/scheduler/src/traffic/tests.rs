@@ -2,7 +2,7 @@
 
 use jaco_state::Store;
 use jaco_testkit::{TestStore, cluster_store, hostname, ready_node};
-use jaco_types::{MESH_ISOLATED_DETAIL, NodeOperationKind, PublicName, ShortOutages};
+use jaco_types::{MESH_ISOLATED_DETAIL, NodeOperationKind, ShortOutages};
 
 use super::*;
 use crate::intent::request_node_operation;
@@ -107,7 +107,9 @@ fn public_addresses_replace_private_ones_and_a_floating_ip_belongs_to_no_node() 
     let (mut a, mut b) = (ready_node(1, "a").node, ready_node(2, "b").node);
     a.public_addresses = [ADDRESS.parse().unwrap(), [203, 0, 113, 1].into(), [203, 0, 113, 9].into()].into();
     b.public_addresses = [[203, 0, 113, 2].into()].into();
-    b.public_names = ["b.example", "198.51.100.2", "2001:db8::2"].map(|name| PublicName::new(name).unwrap()).into();
+    a.public_names = ["127.0.0.1", "100.64.0.1", "198.51.100.9"].map(|name| PublicName::new(name).unwrap()).into();
+    b.public_names =
+        ["b.example", "198.51.100.2", "198.51.100.9", "2001:db8::2"].map(|name| PublicName::new(name).unwrap()).into();
     store.write(|transaction| _ = transaction.put(a).put(b)).unwrap();
     assert_eq!(published(), ["198.51.100.2@2", "203.0.113.1@1", "2001:db8::2@2"]);
 }

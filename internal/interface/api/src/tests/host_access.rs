@@ -47,11 +47,13 @@ async fn roll_back(client: &Client, dry_run: bool) -> Result<v1::RollbackRespons
 }
 
 #[tokio::test]
-async fn an_unprivileged_admin_cannot_initialize_a_backup_repository() {
+async fn an_unprivileged_admin_cannot_initialize_a_backup_repository_or_reboot_nodes() {
     let server = TlsServer::cluster().await;
     let admin = client(&server, "ops", Role::Admin, false).await;
     let error = admin.init_repository(v1::InitRepositoryRequest::default(), soon()).await.err().unwrap();
     assert_eq!(error.code, ErrorCode::PrivilegeDenied);
+    let reboot = v1::StartRebootRequest { all: true, ..Default::default() };
+    assert_eq!(admin.reboot_start(reboot, soon()).await.unwrap_err().code, ErrorCode::PrivilegeDenied);
     server.shutdown().await;
 }
 

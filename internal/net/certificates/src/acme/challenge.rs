@@ -21,8 +21,8 @@ impl AccountSession<'_> {
             _ if authorization != Some(AuthorizationStatus::Pending) => Ok(await_validation(order).await?),
             (None, _) => self.validate_http01(order).await,
             (Some(base), Some(hook)) => Ok(validate_dns01_with_hook(order, base, hook).await?),
-            (Some(_), None) if self.job.issuer.dns.has_credentials(&self.job.domain) => {
-                Ok(self.validate_dns01(order).await?)
+            (Some(base), None) if self.job.issuer.dns.has_credentials(&self.job.domain) => {
+                Ok(self.validate_dns01(order, base).await?)
             }
             (Some(base), None) => Ok(self.validate_dns_persist01(order, base).await?),
         }
@@ -50,12 +50,16 @@ impl AccountSession<'_> {
         }
     }
 
-    async fn validate_dns01(&self, order: &mut Order) -> Result<(), Failure> {
+    async fn validate_dns01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let (dns, domain) = (&self.job.issuer.dns, &self.job.domain);
         let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
         let result = match Box::pin(dns.add_challenge(domain, &value)).await {
             Ok(()) => request_validation(order, ChallengeType::Dns01).await,
-            Err(error) => Err(Failure::new(FailureClass::DnsSetup, &error.message)),
+            // The credentials may be restricted to address records, in a zone that has a DNS-PERSIST-01 record.
+            Err(error) => {
+                let persisted = self.validate_dns_persist01(order, base).await;
+                persisted.map_err(|_| Failure::new(FailureClass::DnsSetup, &error.message))
+            }
         };
         if let Err(error) = Box::pin(dns.remove_challenge(domain, &value)).await {
             tracing::warn!(%domain, %error, "cannot remove the DNS record of a challenge");

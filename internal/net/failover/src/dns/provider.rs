@@ -105,8 +105,10 @@ impl<'a> Zone<'a> {
         let Records { name, ttl, own, wanted } = *records;
         let mut listed = self.addresses(name).await?;
         if !wanted.is_empty() && (rewrites || &listed & own != *wanted) {
-            // All are added, because the listed ones may come from a wildcard record that the first addition overrides.
-            let add = wanted.iter().copied().map(Value::Address).collect();
+            // A DNS server's answer may come from a wildcard record, which the first addition overrides.
+            let adds_all = rewrites || matches!(self.provider, Provider::Rfc2136(_));
+            let missing = wanted.iter().filter(|address| adds_all || !listed.contains(address));
+            let add = missing.copied().map(Value::Address).collect();
             let remove = (&listed & own).difference(wanted).copied().map(Value::Address).collect();
             self.apply(&Change { name: name.as_str(), ttl, add, remove }).await?;
             if !listed.is_subset(own) {

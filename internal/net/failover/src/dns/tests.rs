@@ -66,6 +66,7 @@ impl Cluster {
             migrated,
             dropped,
             timed_out,
+            is_reboot: false,
         });
     }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use jaco_state::{Retry, View, WatchFrom, update};
-use jaco_types::{Actor, FloatingIp, NodeId, UserError};
+use jaco_types::{Actor, FloatingIp, Node, NodeId, UserError};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{FloatingIps, Link};
@@ -20,8 +20,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an announced address outlives a daemon that hangs or was killed.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The same for an address with a hook. It must exceed the hook's timeout, during which the address is not renewed.
-const ROUTED_LIFETIME: Duration = Duration::from_secs(120);
+/// The same if no other node will claim the address: with a hook, or in a cluster of one node. It must exceed a hook's
+/// timeout, during which the address is not renewed, and the time until systemd replaces a hung daemon.
+const LONG_LIFETIME: Duration = Duration::from_secs(120);
 
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -207,7 +208,8 @@ impl Agent<'_> {
     /// address during a partition.
     async fn hold(&self, ip: &FloatingIp, link: Link) -> Result<(), String> {
         let host = &self.service.host;
-        host.assign(ip, LIFETIME).await.map_err(|error| format!("cannot add the address: {error}"))?;
+        let lifetime = if self.service.store.view().count::<Node>() > 1 { LIFETIME } else { LONG_LIFETIME };
+        host.assign(ip, lifetime).await.map_err(|error| format!("cannot add the address: {error}"))?;
         if link != Link::Assigned {
             tracing::info!(address = %ip.address, "took the floating IP");
         }
@@ -218,7 +220,7 @@ impl Agent<'_> {
     async fn route(&mut self, ip: &FloatingIp, link: Link, hook: Option<&Hook>) -> Option<Result<(), String>> {
         let FloatingIps { node, store, host, .. } = self.service;
         if link != Link::Static
-            && let Err(error) = host.assign(ip, ROUTED_LIFETIME).await
+            && let Err(error) = host.assign(ip, LONG_LIFETIME).await
         {
             return Some(Err(format!("cannot add the address: {error}")));
         }

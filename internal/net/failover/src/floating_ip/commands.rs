@@ -21,6 +21,8 @@ const MAX_FLOATING_IPS: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a holder to activate an address, not counting its hook.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping daemon waits for its addresses to move. systemd kills it after 30 s.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl FloatingIps {
     /// Adds an address, or resumes a paused one, and waits until its first holder has succeeded or failed.
@@ -99,7 +101,7 @@ impl FloatingIps {
             update_once(&*self.store, None, plan).await?;
             self.settled(address).await
         });
-        match timeout(MOVE_TIMEOUT, join_all(moves)).await {
+        match timeout(HANDOVER_TIMEOUT, join_all(moves)).await {
             Ok(results) if results.iter().all(Result::is_ok) => {}
             Ok(_) | Err(_) => tracing::warn!("stopping before all floating IPs have moved to other nodes"),
         }

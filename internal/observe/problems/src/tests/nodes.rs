@@ -22,6 +22,7 @@ fn drain(scene: &Scene, host: &str) {
         migrated: Vec::new(),
         dropped: Vec::new(),
         timed_out: false,
+        is_reboot: false,
     };
     scene.write(|transaction| _ = transaction.put(operation));
 }

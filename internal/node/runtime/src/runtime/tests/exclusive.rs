@@ -335,6 +335,7 @@ async fn a_node_that_returns_during_its_drain_continues_the_drain() {
             migrated: Vec::new(),
             dropped: Vec::new(),
             timed_out,
+            is_reboot: false,
         });
         store.commit(transaction).unwrap();
         let change = report::node_status(&store.view(), NODE, Ok(()), &Default::default(), true).unwrap();
