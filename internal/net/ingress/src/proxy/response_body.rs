@@ -47,7 +47,7 @@ impl BorrowedConnection {
 pub(crate) struct ResponseBody {
     source: Source,
     pub(super) encoder: Option<Box<Encoder>>,
-    /// Dropped with the body, which records the request.
+    /// Records the request when it is dropped with the body.
     recorder: Option<RequestRecorder>,
 }
 

@@ -40,11 +40,13 @@ pub(crate) struct RouteState {
     pub(crate) id: u64,
     /// One for each worker.
     pub(crate) counters: Box<[RouteCounters]>,
-    /// For each `basic_auth` user, a digest of the last correct password and its hash, so that bcrypt runs only once.
+    /// For each `basic_auth` user, one SHA-256 digest over the user's bcrypt hash and last correct password, so that
+    /// bcrypt runs only once.
     pub(crate) verified_passwords: Mutex<HashMap<String, [u8; 32]>>,
     /// Held while a password check for this route is queued, so that a flood on one route delays the others by at most
     /// one check.
     pub(crate) password_queue: tokio::sync::Mutex<()>,
+    /// Limits how many failed requests are reported.
     pub(crate) failures: Throttle,
 }
 

@@ -1,4 +1,4 @@
-//! Runs one attempt of a probe check.
+//! Runs one attempt of a probe's TCP or HTTP health check.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

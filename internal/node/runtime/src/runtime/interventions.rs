@@ -31,9 +31,10 @@ pub(super) struct WriteLock {
 /// How the containers on the volumes are prevented from writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LockMode {
-    /// The reconciler stops them: `Stopping`, `Idle`.
+    /// The reconciler stops them. The lock goes through [`LockState::Stopping`] to [`LockState::Idle`].
     Stop,
-    /// The reconciler leaves them untouched, so that the command can freeze them: `Settling`, `Settled`.
+    /// The reconciler leaves them untouched, so that the command can freeze (pause) them. The lock goes through
+    /// [`LockState::Settling`] to [`LockState::Settled`].
     Freeze,
 }
 
@@ -49,7 +50,8 @@ pub(super) enum LockState {
     Stopping,
     /// No container runs on the volumes.
     Idle,
-    /// No new step starts for the replicas on the volumes, but one may still be in progress.
+    /// No new step (a reconciler action, such as starting a container) begins for the replicas on the volumes, but one
+    /// may still be in progress.
     Settling,
     /// These containers run on the volumes, and no other starts.
     Settled(Vec<String>),
@@ -115,7 +117,7 @@ impl Interventions {
 }
 
 /// Whether the container belongs to a preview (a temporary copy of a deployment) that only reads the volumes. A lock
-/// does not wait for it, because a branch's job must not delay a production backup or restore.
+/// does not wait for it, because a job in a preview must not delay a production backup or restore.
 fn is_read_only_preview(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
     let Ok(deployment) = container.label(label::DEPLOYMENT).parse() else { return false };
     // A job from an earlier revision may still be running.
