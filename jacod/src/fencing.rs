@@ -52,7 +52,10 @@ impl Guard for GuardProcess {
         match self.orders.read() {
             Ok(orders) => orders.map(from_file).unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(%error, "cannot read the guard's previous lease and container list");
+                tracing::warn!(
+                    %error,
+                    "cannot read the previous lease and container list of the watchdog (`jacod guard`)"
+                );
                 GuardOrders::default()
             }
         }

@@ -23,7 +23,7 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
     // exclusive replicas.
     if remove_containers(config, cluster_id).await {
         if let Err(error) = crate::fencing::guard_dir(config).write(&jaco_guard::GuardSpec::default()) {
-            tracing::warn!(%error, "cannot clear the guard's lease and container list");
+            tracing::warn!(%error, "cannot clear the lease and container list of the watchdog (`jacod guard`)");
         }
         if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
             tracing::warn!(%error, "cannot remove the cluster's firewall rules or routes; run `jacod clean-network` to remove them");

@@ -81,7 +81,10 @@ pub fn gaps(source: &Source, program: &Command) -> Vec<String> {
     for definition in &source.definitions {
         let (file, name) = (definition.file.as_path(), definition.name.as_str());
         if !reached.contains(&(file, name)) && !WRAPPERS.contains(&name) {
-            gaps.push(format!("{name} of {} is part of no output: give it a line in {TABLE}", file.display()));
+            gaps.push(format!(
+                "type {name} in {} is not part of any listed output: add the command that prints it to {TABLE}",
+                file.display()
+            ));
         }
     }
     for file in source.untyped.iter().filter(|file| !file.ends_with(DEBUG_ARCHIVE)) {

@@ -123,7 +123,7 @@ fn backup_to_a_missing_directory_names_it_and_suggests_a_fix() {
 fn rotate_key_sends_a_request_id_and_prints_the_number_of_the_key() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["cluster", "rotate-key"]));
-    assert_eq!((end.code, end.stdout.as_str()), (0, "All values are encrypted with data key 4\n"), "{end:?}");
+    assert_eq!((end.code, end.stdout.as_str()), (0, "All secrets are encrypted with data key 4\n"), "{end:?}");
     assert_eq!(fake.script.request_ids.lock().unwrap().len(), 1);
     let json = run(&mut jaco_at(&fake.socket(), &["cluster", "rotate-key", "-o", "json"])).json();
     assert_eq!(json, serde_json::json!({ "epoch": 4 }));

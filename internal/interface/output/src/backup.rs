@@ -89,7 +89,7 @@ pub struct RotatedKey {
 
 impl Printable for RotatedKey {
     fn table(&self) -> String {
-        format!("All values are encrypted with data key {}\n", self.epoch)
+        format!("All secrets are encrypted with data key {}\n", self.epoch)
     }
 
     fn quiet(&self) -> String {

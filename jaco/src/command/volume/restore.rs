@@ -171,7 +171,8 @@ async fn mark_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
             let name = name(volume);
             let old = chosen.instead_of;
             invocation.warn(&format!(
-                "this replaces the copy on {old}; to switch back, run `jaco volume use {name} --node {old}`"
+                "this volume is now used instead of the copy on {old}; to switch back, run `jaco volume use {name} \
+                 --node {old}`"
             ));
             return Ok(());
         }

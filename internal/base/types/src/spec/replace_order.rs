@@ -11,7 +11,7 @@ impl ServiceSpec {
         let has_fixed_address =
             container.networks.values().any(|network| network.ipv4_address.is_some() || network.ipv6_address.is_some());
         [
-            (self.exclusive, "it is exclusive"),
+            (self.exclusive, "it sets `exclusive: true`"),
             // Two runs of a migration must not overlap.
             (self.restart == RestartMode::No, "it runs only once"),
             (

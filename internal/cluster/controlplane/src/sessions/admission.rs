@@ -13,7 +13,7 @@ pub(super) fn rejection_for(
 ) -> Option<v1::SessionRefused> {
     let cluster = view.cluster()?;
     if hello.node_id != node.0 {
-        let text = "a node can open a session only for itself";
+        let text = "a node can open a heartbeat connection only for itself";
         return Some(reject(ErrorCode::PermissionDenied, text.to_owned()));
     }
     // Check the incarnation ID, which changes with each restore or recovery, before the record of the node's removal

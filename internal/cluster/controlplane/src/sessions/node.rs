@@ -220,7 +220,7 @@ impl SessionClient {
                 }
                 SessionEnd::Failed(reason) => {
                     failures = if started_at.elapsed() > RECONNECT_PERIOD { 1 } else { failures.saturating_add(1) };
-                    tracing::debug!(reason, failures, "the session with the leader ended");
+                    tracing::debug!(reason, failures, "the heartbeat connection to the leader ended");
                 }
             }
             let delay = delays::reconnect_delay(failures, started_at.elapsed(), (self.jitter)());
@@ -265,7 +265,9 @@ impl SessionClient {
             Ok(Ok(opened)) => opened,
             Ok(Err(DialError(reason))) => return SessionEnd::Failed(reason),
             Err(_elapsed) => {
-                return SessionEnd::Failed("timed out waiting for the leader to open the session".to_owned());
+                return SessionEnd::Failed(
+                    "timed out waiting for the leader to accept the heartbeat connection".to_owned(),
+                );
             }
         };
         let mut open = OpenSession {
@@ -363,7 +365,7 @@ impl SessionClient {
         lease: &mut Option<Lease>,
     ) -> Option<SessionEnd> {
         let message = match incoming {
-            None => return Some(SessionEnd::Failed("the session was closed".to_owned())),
+            None => return Some(SessionEnd::Failed("the heartbeat connection was closed".to_owned())),
             Some(Err(DialError(reason))) => return Some(SessionEnd::Failed(reason)),
             Some(Ok(response)) => response.message,
         };
@@ -379,7 +381,11 @@ impl SessionClient {
             }
             Some(Response::Refused(rejection)) if self.is_removal(&rejection) => return Some(SessionEnd::Removed),
             Some(Response::Refused(rejection)) => {
-                tracing::warn!(code = rejection.code, "the leader rejected this node's session: {}", rejection.message);
+                tracing::warn!(
+                    code = rejection.code,
+                    "the leader rejected this node's heartbeat connection: {}",
+                    rejection.message
+                );
                 return Some(SessionEnd::Failed(rejection.message));
             }
         }

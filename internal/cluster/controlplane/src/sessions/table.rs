@@ -196,7 +196,7 @@ impl SessionTable {
         let (responses, receiver) = mpsc::channel(MAX_QUEUED_RESPONSES);
         let table = self.clone();
         let Some(session_guard) = SessionGuard::acquire(self, node) else {
-            let message = format!("the calling node already has {MAX_SESSIONS_PER_NODE} open sessions with this node");
+            let message = format!("this node already has {MAX_SESSIONS_PER_NODE} heartbeat connections to the leader");
             let rejection = response(Response::Refused(reject(ErrorCode::RequestTooLarge, message)));
             return Box::pin(futures_util::stream::iter([rejection]));
         };
@@ -249,7 +249,7 @@ impl SessionTable {
             return Err(response(Response::Refused(rejection)));
         }
         if self.state().sessions.len() > MAX_NODES {
-            let message = format!("this node already serves sessions for {MAX_NODES} nodes");
+            let message = format!("the leader has reached its limit of {MAX_NODES} connected nodes");
             return Err(response(Response::Refused(reject(ErrorCode::RequestTooLarge, message))));
         }
         Ok(response(Response::Welcome(v1::SessionWelcome { term })))

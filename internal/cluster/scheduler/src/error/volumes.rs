@@ -124,7 +124,10 @@ impl From<CopyError> for UserError {
 /// Why a one-off container of a service cannot be placed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OneOffError {
-    #[error("service {0} is exclusive, or shares the namespaces or mounts of another service; use `jaco exec` instead")]
+    #[error(
+        "service {0} sets `exclusive: true`, or shares the namespaces or mounts of another service; use `jaco exec` \
+         instead"
+    )]
     CannotRunAlone(ServiceName),
     /// Contains the same reason as the deployment status.
     #[error("{0}")]

@@ -26,8 +26,8 @@ pub(crate) enum RestoreError {
     )]
     SavedUnderOther { name: String, host: String, other: DeploymentName },
     #[error(
-        "{deployment} and {other} both claim volume {volume} on {host}, and neither the node nor the backup \
-         identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
+        "deployments {deployment} and {other} both claim volume {volume} on {host}, and neither the node nor the \
+         backup identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
     )]
     UnknownCreator { deployment: DeploymentName, other: DeploymentName, volume: String, host: String },
     #[error(

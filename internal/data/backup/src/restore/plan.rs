@@ -394,8 +394,9 @@ impl<'a> PlanInputs<'a> {
         let name = copy.name();
         let host = &found.saved.host;
         Some(format!(
-            "The backup of {name} is stored under {other} and does not record the volume's owner. If {other} had its \
-             own volume of that name on {host} at the time, the backup contains that volume's data."
+            "{name} was backed up as part of deployment {other}, and the backup does not record which deployment \
+             created the volume. If {other} had its own volume of that name on {host} at the time, the backup contains \
+             that volume's data."
         ))
     }
 

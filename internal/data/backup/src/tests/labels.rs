@@ -220,8 +220,8 @@ async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
     rig.set_state("b", NodeState::Down);
     let text = |name: &str, rival: &str| {
         format!(
-            "{name} and {rival} both claim volume jaco_shop_db on b, and neither the node nor the backup identifies \
-             its owner; extract its files with restic and pass them to `jaco volume restore`"
+            "deployments {name} and {rival} both claim volume jaco_shop_db on b, and neither the node nor the backup \
+             identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
         )
     };
     for (request, text) in [
@@ -361,8 +361,9 @@ async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored()
 #[tokio::test(start_paused = true)]
 async fn plan_notes_that_it_uses_another_deployments_backup() {
     let rig = saved_under_app(false).await;
-    let note = "The backup of shop/db is stored under app and does not record the volume's owner. If app had its \
-                own volume of that name on b at the time, the backup contains that volume's data.";
+    let note = "shop/db was backed up as part of deployment app, and the backup does not record which deployment \
+                created the volume. If app had its own volume of that name on b at the time, the backup contains that \
+                volume's data.";
     assert_eq!(restore(&rig, of("shop/db"), labeled("shop")).await.0.notes, [note]);
 }
 

@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn downtime_is_announced_with_its_cause() {
         assert!(announced(|_| {}).contains("because it writes to a volume. To avoid this"));
-        assert!(announced(|web| web.exclusive = true).ends_with("because it is exclusive"));
+        assert!(announced(|web| web.exclusive = true).ends_with("because it sets `exclusive: true`"));
         assert!(announced(|web| (web.replicas, web.update_config.parallelism) = (2, Some(0))).contains("parallelism"));
     }
 

@@ -280,7 +280,7 @@ fn guard_unavailable_status(permits: &ExclusivePermits) -> Status {
     let reason = permits.guard_error.as_deref().unwrap_or_default();
     Status::with_message(
         ReplicaState::Pending,
-        format!("`jacod guard`, the watchdog for exclusive containers, is unavailable on the node: {reason}"),
+        format!("`jacod guard`, the watchdog for `exclusive: true` services, is unavailable on the node: {reason}"),
     )
 }
 

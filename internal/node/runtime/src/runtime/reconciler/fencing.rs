@@ -76,7 +76,11 @@ impl GuardState {
                 let since = *self.failing_since.get_or_insert(now.mono_ms);
                 if now.mono_ms.saturating_sub(since) >= GUARD_START_TIMEOUT_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
-                        tracing::error!(%reason, "`jacod guard` is unavailable; cannot start exclusive replicas");
+                        tracing::error!(
+                            %reason,
+                            "the watchdog process (`jacod guard`) is unavailable; cannot start replicas of services \
+                             with `exclusive: true`"
+                        );
                     }
                     self.error = Some(reason);
                 }

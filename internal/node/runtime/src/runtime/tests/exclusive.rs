@@ -179,7 +179,7 @@ async fn without_a_guard_no_exclusive_replica_starts_and_the_status_reports_why(
     assert_eq!(observed.state, jaco_types::ReplicaState::Pending);
     assert_eq!(
         observed.message.as_deref(),
-        Some("`jacod guard`, the watchdog for exclusive containers, is unavailable on the node: it is gone")
+        Some("`jacod guard`, the watchdog for `exclusive: true` services, is unavailable on the node: it is gone")
     );
     setup.guard.absent.store(false, Ordering::Relaxed);
     setup.until_up(1).await;
