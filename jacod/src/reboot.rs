@@ -24,17 +24,15 @@ impl RebootSocket {
     pub(crate) fn pending_reason(&self) -> Option<String> {
         let kernel = rustix::system::uname().release().to_string_lossy().into_owned();
         let booted_at = jaco_text::now_ms() as i64 / 1000 - rustix::system::sysinfo().uptime;
-        self.can_reboot().then(|| pending_reason(Path::new("/"), &kernel, booted_at))?
+        self.0.exists().then(|| pending_reason(Path::new("/"), &kernel, booted_at))?
     }
 }
 
 impl RebootHost for RebootSocket {
-    fn boot_id(&self) -> io::Result<String> {
-        Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-    }
-
-    fn can_reboot(&self) -> bool {
-        self.0.exists()
+    /// systemd creates the socket once per boot. The kernel's boot ID would not change when a host that is itself a
+    /// container reboots, and that host would then reboot forever.
+    fn boot_id(&self) -> Option<String> {
+        self.0.metadata().ok().map(|socket| format!("{}.{:09}", socket.mtime(), socket.mtime_nsec()))
     }
 
     fn reboot(&self) -> io::Result<()> {

@@ -10,33 +10,27 @@ services:
     image: postgres:15
     pull_policy: never
     environment: {POSTGRES_PASSWORD: secret}
-    volumes: ["data:/var/lib/postgresql/data"]
+    ports: ["5432:5432"]
+    volumes: ["tables:/var/lib/postgresql/data"]
     healthcheck: {test: [CMD, pg_isready, --host, 127.0.0.1], interval: 1s, retries: 60}
     deploy: {placement: {constraints: [node.hostname == node1]}}
-volumes: {data: {}}
+volumes: {tables: {}}
 END
     echo '{deployment: rows}' >"$shared/rows/jaco.yaml"
     on 1 jaco apply /shared/rows --wait -q >/dev/null
     sql 'create table rows (id int)'
+    # insert_rows.py does not implement authentication.
+    sql "copy (values ('local all all trust'), ('host all all all trust')) to '/var/lib/postgresql/data/pg_hba.conf'"
+    prints t sql 'select pg_reload_conf()'
 }
 
 sql() { on 1 sh -c 'docker exec "$(docker ps --quiet --filter ancestor=postgres:15)" psql -U postgres -qAtc "$0"' "$1"; }
 
-# Prints the ID of each row that the database has acknowledged.
-insert_rows() {
-    local id=0
-    while [ -e "${work:?}/load" ]; do
-        id=$((id + 1))
-        if sql "insert into rows values ($id)" >/dev/null 2>&1; then echo $id; fi
-        sleep 0.5
-    done
-}
-
 # A host's namespaces end when it reboots, so it must be started again from outside.
 boot_each_host_once() {
-    local host booted=0 end=$((SECONDS + 400))
+    local host booted=0 end=$((SECONDS + 120))
     while ((booted < 3)); do
-        ((SECONDS < end)) || { cat "$work/reboot.log" >&2 && false; }
+        ((SECONDS < end)) || on 2 jaco node reboot --wait --timeout 1s
         for host in 1 2 3; do
             is_off $host || continue
             prints 1 eval 'for other in 1 2 3; do ! is_off $other || echo; done | wc -l'
@@ -54,20 +48,19 @@ all_nodes_reboot_under_load_and_lose_no_request_or_row() {
     on 2 touch /run/reboot-required
     exits 2 'rows/db pauses, because its data is on this node*pass --yes' on 1 jaco node reboot --all
     soon says 'node2 needs a reboot' on 1 jaco status
-    touch "$work/load"
+    touch "${work:?}/load"
     outside python3 "$here/outside.py" load "$work/load" "$address" &
     client=$!
-    insert_rows >"$work/rows" &
+    outside python3 "$here/insert_rows.py" "$work/load" "$address" >"$work/rows" &
     writer=$!
-    # Node 1 goes last, and takes the command with it.
-    on 1 jaco node reboot --all --yes >"$work/reboot.log" 2>&1 &
-    disown
+    # Node 1 goes last, and takes the command with it. A process that entered it from outside would block its shutdown.
+    on 1 systemd-run --quiet sh -c 'jaco node reboot --all --yes >/root/reboot.log 2>&1'
     boot_each_host_once
     says 'Rebooted node?, node?, node1' on 2 jaco node reboot --wait --timeout 2m
     rm "$work/load"
     wait $client
     wait $writer
-    says '(2 of 3): recovering' cat "$work/reboot.log"
+    says '2 of 3?: recovering' on 1 cat /root/reboot.log
     echo "  the database acknowledged $(wc -l <"$work/rows") rows"
     [ -s "$work/rows" ]
     prints "$(wc -l <"$work/rows")" sql "select count(*) from rows where id in ($(paste -sd, "$work/rows"))"
@@ -75,6 +68,6 @@ all_nodes_reboot_under_load_and_lose_no_request_or_row() {
     lacks 'needs a reboot' on 1 jaco status
     on 1 jaco floating-ip remove "$address" >/dev/null
     on 1 jaco delete rows --wait >/dev/null
-    on 1 jaco volume remove rows/data --yes >/dev/null
+    on 1 jaco volume remove rows/tables --yes >/dev/null
     soon all_ready 1
 }

@@ -22,10 +22,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The host that this daemon runs on.
 pub trait RebootHost: Send + Sync + 'static {
-    /// Returns an ID that changes with every boot.
-    fn boot_id(&self) -> io::Result<String>;
-    /// Whether the daemon is permitted to reboot the host.
-    fn can_reboot(&self) -> bool;
+    /// Returns an ID that changes with every boot, or `None` if the daemon is not permitted to reboot the host.
+    fn boot_id(&self) -> Option<String>;
     /// Starts an orderly reboot.
     fn reboot(&self) -> io::Result<()>;
 }
@@ -83,33 +81,22 @@ fn take_step(
     voters: &[NodeId],
     host: &impl RebootHost,
 ) -> Option<jaco_state::Transaction> {
-    let fail = |reason: &str| Some(finish(view, reboot, RebootStep::Failed, reason, Actor::System));
-    let boot_id = match host.boot_id() {
-        Ok(boot_id) => boot_id,
-        Err(error) => return fail(&format!("the node cannot read its boot ID: {error}")),
-    };
-    match reboot.step {
-        RebootStep::Checking if !host.can_reboot() => {
-            fail("the node cannot reboot itself, because jaco-reboot.socket is not active there")
+    let report = |reboot| Some(store(view, reboot, Actor::System));
+    match (reboot.step == RebootStep::Checking, host.boot_id()) {
+        (true, None) => {
+            let reason = "the node cannot reboot itself, because jaco-reboot.socket is not active there";
+            Some(finish(view, reboot, RebootStep::Failed, reason, Actor::System))
         }
-        RebootStep::Checking => Some(store(view, Reboot { boot_id, ..reboot.clone() }, Actor::System)),
-        RebootStep::Rebooting if boot_id != reboot.boot_id => {
-            Some(store(view, Reboot { step: RebootStep::Recovering, ..reboot.clone() }, Actor::System))
+        (true, Some(boot_id)) => report(Reboot { boot_id, ..reboot.clone() }),
+        (false, Some(boot_id)) if boot_id != reboot.boot_id => {
+            report(Reboot { step: RebootStep::Recovering, ..reboot.clone() })
         }
-        RebootStep::Rebooting => {
-            // This also fails once the shutdown has closed the socket, so it is left to the step's timeout.
-            if may_go_down(view, reboot, voters)
-                && let Err(error) = host.reboot()
-            {
-                tracing::debug!(%error, "cannot request a reboot");
-            }
+        (false, Some(_)) if may_go_down(view, reboot, voters) => {
+            // The request also fails once the shutdown has begun, so a failure is left to the step's timeout.
+            host.reboot().unwrap_or_else(|error| tracing::debug!(%error, "cannot request a reboot"));
             None
         }
-        RebootStep::Draining
-        | RebootStep::Recovering
-        | RebootStep::Succeeded
-        | RebootStep::Failed
-        | RebootStep::Canceled => None,
+        (false, _) => None,
     }
 }
 
@@ -145,12 +132,8 @@ mod tests {
     }
 
     impl RebootHost for FakeHost {
-        fn boot_id(&self) -> io::Result<String> {
-            Ok(self.boots.load(Ordering::Relaxed).to_string())
-        }
-
-        fn can_reboot(&self) -> bool {
-            self.can_reboot
+        fn boot_id(&self) -> Option<String> {
+            self.can_reboot.then(|| self.boots.load(Ordering::Relaxed).to_string())
         }
 
         fn reboot(&self) -> io::Result<()> {

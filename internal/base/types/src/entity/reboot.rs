@@ -20,7 +20,7 @@ pub struct Reboot {
     pub completed: usize,
     /// The step of the current node.
     pub step: RebootStep,
-    /// The kernel's boot ID on the current node before its reboot; empty until the node has reported it.
+    /// Identifies the boot that the current node is in before its reboot; empty until the node has reported it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub boot_id: String,
     /// Whether the reboot has drained the current node, and must therefore end that drain.
