@@ -128,6 +128,10 @@ start_the_balancer() {
     page docs/guides/traffic.md
     follow 'for node in' "${addresses[@]}"
     printed '403?403?403'
+    tested_by 'floating-ip add 192' floating_ips_stay_on_one_healthy_node
+    tested_by 'install -D' floating_ips_stay_on_one_healthy_node
+    tested_by 'hook hetzner' floating_ips_stay_on_one_healthy_node
+    tested_by 'jaco dns add' floating_ips_stay_on_one_healthy_node
     block 'listen http' "${addresses[@]}" >haproxy.cfg
     setsid haproxy -D -f haproxy.cfg -p haproxy.pid </dev/null >/dev/null 2>&1
     each_request_is_answered

@@ -1,4 +1,5 @@
-//! Tests that floating IPs stay on one healthy node. Host 4 is the client, because the switch has no IPv6 address.
+//! Tests that floating IPs and managed DNS records lead clients to a healthy node. Host 4 is the DNS server, and also the
+//! client, because the switch has no IPv6 address.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -24,6 +25,15 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 const BLOCK_RAFT: &str = "echo 'table inet no_quorum { chain input { type filter hook input priority -10; \
                           iifname eth0 tcp dport 7000-7001 drop; }; }' | nft --file -";
 const UNBLOCK_RAFT: &str = "nft add table inet no_quorum; nft delete table inet no_quorum";
+
+/// The maximum time from a node's power failure to the removal of its DNS record.
+const MAX_DNS_DELAY: Duration = Duration::from_secs(15);
+const KNOT_CONFIG: &str = "server:\n  rundir: /run/dns\n  listen: 0.0.0.0@5300\n\
+                           database:\n  storage: /run/dns\n\
+                           key:\n  - id: jaco\n    algorithm: hmac-sha256\n    secret: c2VjcmV0\n\
+                           acl:\n  - id: update\n    key: jaco\n    action: update\n\
+                           zone:\n  - domain: example.org\n    file: /run/dns/zone\n    acl: update\n";
+const ZONE: &str = "@ 60 SOA ns.invalid. admin.invalid. 1 60 60 60 60\n@ 60 NS ns.invalid.\n";
 
 struct Scene<'a> {
     cluster: Cluster<'a>,
@@ -66,6 +76,8 @@ fn run(rig: &Rig) -> anyhow::Result<()> {
     for node in [2, 3, 1] {
         scene.under_load(|| scene.move_to(node)).with_context(|| format!("a planned move to host{node}"))?;
     }
+    scene.route_with_hook().context("an address with a hook")?;
+    let _server = scene.manage_dns().context("adding a DNS name")?;
     scene.lose_quorum(1).context("a lost quorum")?;
     scene.partition(2).context("a partition")?;
     scene.kill_daemon(3).context("a killed daemon")?;
@@ -96,6 +108,53 @@ impl Scene<'_> {
             })?;
         }
         self.wait_for_owners("only the new holder has the addresses", |owners| owners == [node])
+    }
+
+    /// The client's route stands in for the provider.
+    fn route_with_hook(&self) -> anyhow::Result<()> {
+        let (address, client) = ("203.0.113.7", self.cluster.host(CLIENT));
+        let install =
+            r"printf '#!/bin/sh\necho $* >/run/jaco/assigned\n' | install -D /dev/stdin /etc/jaco/hooks/cloud";
+        self.cluster.hosts(&NODES).iter().try_for_each(|host| shell(host, install).map(drop))?;
+        let first = self.cluster.host(1);
+        first.jaco_json(&["floating-ip", "add", address, "--hook", "cloud"])?;
+        for host in self.cluster.hosts(&[2, 3]) {
+            eventually(STEP_TIMEOUT, "the address moves", || {
+                first.jaco_json(&["floating-ip", "move", address, host.name()]).map_err(|error| format!("{error:#}"))
+            })?;
+            let call = shell(host, "cat /run/jaco/assigned")?;
+            ensure!(call.trim() == format!("assign {address} {}", host.name()), "the hook was called with {call}");
+            shell(client, &format!("ip route replace {address} via {}", host.address()))?;
+            let target = (address.parse::<IpAddr>()?, 80).into();
+            client.inside(|| try_get(target, "web.test", "/", 200))?.map_err(anyhow::Error::msg)?;
+        }
+        shell(client, &format!("ip route delete {address}"))?;
+        first.jaco_json(&["floating-ip", "remove", address]).map(drop)
+    }
+
+    fn manage_dns(&self) -> anyhow::Result<jaco_lab::Process> {
+        let (server, node) = (self.cluster.host(CLIENT), self.cluster.host(2));
+        let files = format!("printf %s '{KNOT_CONFIG}' >config; printf %s '{ZONE}' >zone");
+        shell(server, &format!("rm -rf /run/dns; mkdir /run/dns; cd /run/dns; {files}"))?;
+        let knot = server.spawn(&["knotd", "-c", "/run/dns/config"])?;
+        shell(node, "echo jaco:c2VjcmV0 >/run/key")?;
+        let endpoint = format!("{}:5300", server.address());
+        eventually(STEP_TIMEOUT, "Knot accepts the key", || {
+            let login = node.jaco_json(&["dns", "login", "example.org", "--rfc2136", &endpoint, "--file", "/run/key"]);
+            login.map_err(|error| format!("{error:#}"))
+        })?;
+        node.jaco_json(&["dns", "add", "shop.example.org"])?;
+        let published = self.published()?;
+        ensure!(published == NODES, "the name has the addresses of {published:?}");
+        Ok(knot)
+    }
+
+    /// Returns the nodes whose address the DNS server has for the managed name.
+    fn published(&self) -> anyhow::Result<Vec<usize>> {
+        let records = shell(self.cluster.host(CLIENT), "kdig @127.0.0.1 -p 5300 +tcp +short shop.example.org A")?;
+        let is_listed =
+            |node: &usize| records.lines().any(|line| line == self.cluster.host(*node).address().to_string());
+        Ok(NODES.into_iter().filter(is_listed).collect())
     }
 
     fn lose_quorum(&self, holder: usize) -> anyhow::Result<()> {
@@ -132,18 +191,34 @@ impl Scene<'_> {
         self.wait_for_failover("jacod killed", holder)?;
         self.cluster.host(holder).start_jacod(&self.options)?;
         self.cluster.wait_ready(&NODES)?;
-        self.wait_for_failover("jacod restarted", holder)
+        self.wait_for_failover("jacod restarted", holder)?;
+        self.move_to(holder)?;
+        self.cluster.host(holder).jacod().stop()?;
+        ensure!(
+            self.owners()?.iter().all(|owners| owners.len() == 1 && *owners != [holder]),
+            "a stop left an address behind"
+        );
+        self.cluster.host(holder).start_jacod(&self.options)?;
+        self.cluster.wait_ready(&NODES)
     }
 
     fn cut_power_of_leader(&self) -> anyhow::Result<()> {
         let leader = self.cluster.leader(&NODES)?;
         self.move_to(leader)?;
         self.wait_until_served(Instant::now())?;
+        // Adding the name again publishes every healthy node at once, whatever the earlier faults have removed.
+        self.cluster.host(leader).jaco_json(&["dns", "add", "shop.example.org"])?;
+        ensure!(self.published()?.contains(&leader), "the leader has no DNS record");
         let begin = Instant::now();
         self.cluster.host(leader).kill()?;
         let outages = self.wait_until_served(begin)?;
         announce(&format!("leader and holder lost power: IPv4, IPv6 served after {outages:.2?} (bar {MAX_OUTAGE:?})"));
         ensure!(outages.iter().all(|outage| *outage <= MAX_OUTAGE), "no response for {outages:.2?}");
+        eventually(MAX_DNS_DELAY.saturating_sub(begin.elapsed()), "only the dead node's record is removed", || {
+            let published = self.published().map_err(|error| format!("{error:#}"))?;
+            if published.len() == 2 && !published.contains(&leader) { Ok(()) } else { Err(format!("{published:?}")) }
+        })?;
+        announce(&format!("its DNS record was removed after {:.2?} (bar {MAX_DNS_DELAY:?})", begin.elapsed()));
         for address in self.addresses {
             self.cluster.host(leader % 3 + 1).jaco_json(&["floating-ip", "remove", &address.to_string()])?;
         }
