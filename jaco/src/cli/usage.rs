@@ -7,7 +7,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::{advice, options};
 
 /// Commands and options that are never suggested: a typo in a harmless command must not lead to a destructive one.
-const DESTRUCTIVE: [&str; 12] = [
+const DESTRUCTIVE: [&str; 14] = [
+    "reboot",
+    "--allow-quorum-loss",
     "restore",
     "recover",
     "delete",

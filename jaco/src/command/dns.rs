@@ -49,6 +49,9 @@ pub enum Command {
 /// Arguments of `dns login`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("provider").required(true))]
+#[command(override_usage = "jaco dns login <ZONE> --rfc2136 <HOST[:PORT]> [--file <PATH>]\n       \
+                            jaco dns login <ZONE> --cloudflare [--file <PATH>]\n       \
+                            jaco dns login <ZONE> --hook <NAME>")]
 pub struct LoginArguments {
     /// The zone, such as example.org.
     zone: String,

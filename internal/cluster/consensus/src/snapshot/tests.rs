@@ -117,7 +117,9 @@ fn an_older_snapshot_replaces_a_corrupt_one_only_if_the_log_reaches_back_to_it()
     for corrupt in [flipped(0), flipped(20), flipped(60), flipped(last), cut(0), cut(20), cut(60), cut(last)] {
         let (directory, older, newer) = with_newer(&corrupt);
         let error = store(directory.path()).load(Some(43)).unwrap_err().to_string();
-        for needed in [newer.to_str().unwrap(), "after index 43", "Nothing was changed", "join it again", "backup"] {
+        for needed in
+            [newer.to_str().unwrap(), "after index 43", "Nothing was changed", "join this node again", "backup"]
+        {
             assert!(error.contains(needed), "{} bytes: {needed:?} is missing in: {error}", corrupt.len());
         }
         assert!(newer.exists());

@@ -525,7 +525,7 @@ fn a_node_reports_only_its_own_reboot() {
         ignored_services: [].into(),
         message: String::new(),
     };
-    let may_write = |reboot| authorized(&scene, "system", |t| done(t.put::<Reboot>(reboot))).is_ok();
+    let may_write = |reboot: Reboot| authorized(&scene, "system", |t| done(t.put(reboot))).is_ok();
     assert!(!may_write(reboot(FROM, OTHER)));
     for (stored, is_own) in [(reboot(FROM, OTHER), true), (reboot(OTHER, FROM), false)] {
         scene.store.write(|t| done(t.put(stored.clone()))).unwrap();

@@ -76,9 +76,8 @@ impl AccountSession<'_> {
         match request_validation(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
             Err(failure) if failure.class == FailureClass::Validation => {
                 let advice = format!(
-                    "run `jaco dns login`, or create the DNS record `_validation-persist.{base}. TXT \"{ca}; \
-                     accounturi={}; policy=wildcard\"` (needed only once), then run `jaco certificate retry \
-                     '*.{base}'`",
+                    "create the DNS record `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"` \
+                     (needed only once) and run `jaco certificate retry '*.{base}'`, or use `jaco dns login`",
                     self.account.id()
                 );
                 Err(Failure { class: FailureClass::DnsSetup, ..failure.with_advice(&advice) })
