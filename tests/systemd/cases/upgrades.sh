@@ -66,8 +66,11 @@ a_power_cut_during_the_health_check_rolls_back() {
     on 3 jaco self-upgrade --url $releases/stuck >/dev/null 2>&1 &
     upgrade=$!
     soon on 3 test -e /run/jaco/stuck
-    power_cut 3
+    # The host's processes outlive its systemd for a moment, in which the upgrade would roll back by itself.
+    on 3 pkill -KILL --exact jaco
     wait $upgrade || true
+    on 3 test -d /var/lib/jaco/unverified-upgrade
+    power_cut 3
     boot 3
     prints "$VERSION" on 3 jacod --version
     says 'interrupted before it passed its health check' on 3 journalctl -b -u jaco
