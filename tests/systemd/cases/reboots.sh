@@ -24,7 +24,9 @@ END
     prints t sql 'select pg_reload_conf()'
 }
 
-sql() { on 1 sh -c 'docker exec "$(docker ps --quiet --filter ancestor=postgres:15)" psql -U postgres -qAtc "$0"' "$1"; }
+sql() { on 1 docker exec "$(on 1 docker ps --quiet --filter ancestor=postgres:15)" psql -U postgres -qAtc "$1"; }
+
+hosts_off() { local host; for host in 1 2 3; do ! is_off $host || echo $host; done; }
 
 # A host's namespaces end when it reboots, so it must be started again from outside.
 boot_each_host_once() {
@@ -33,7 +35,7 @@ boot_each_host_once() {
         ((SECONDS < end)) || on 2 jaco node reboot --wait --timeout 1s
         for host in 1 2 3; do
             is_off $host || continue
-            prints 1 eval 'for other in 1 2 3; do ! is_off $other || echo; done | wc -l'
+            prints $host hosts_off
             boot $host
             booted=$((booted + 1))
         done
