@@ -38,8 +38,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1100);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
-/// How long an idle connection stays open. Idle connections still send pings, and every node eventually calls every
-/// other.
+/// How long an idle connection stays open. Without this limit, every node would eventually hold a connection to every
+/// other node, and keep pinging it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of concurrent log streams from one peer, slightly below the peer's limit on calls per connection.

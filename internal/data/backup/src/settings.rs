@@ -21,7 +21,7 @@ pub(crate) fn settings(view: &View) -> Result<&BackupSettings, UserError> {
     view.get(CLUSTER_KEY).ok_or_else(|| AccessError::NoRepository.into())
 }
 
-/// Returns `None` if the request changes nothing.
+/// Returns the transaction that applies the request to the backup settings, or `None` if the request changes nothing.
 pub(crate) fn change(
     view: &View,
     request: &v1::ChangeBackupsRequest,
@@ -47,10 +47,12 @@ pub(crate) fn change(
             check_volume(view, name)?;
         }
     }
+    // A drill is a scheduled restore test.
     if let Some(drill) = &request.drill {
         after.drill = schedule(drill, now_ms)?;
     }
     after.is_paused = request.is_paused.unwrap_or(before.is_paused);
+    // Once backups are resumed, a restored cluster is no longer treated as a possible practice run.
     after.is_restored &= after.is_paused;
     if after.left_out.len().max(after.deployments.len()) > MAX_ENTRIES {
         return Err(SettingsError::TooManyEntries { limit: MAX_ENTRIES }.into());
@@ -115,7 +117,7 @@ fn requested_overrides(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Resul
 }
 
 fn schedule(requested_schedule: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>, UserError> {
-    /// Exceeds the maximum number of runs per day, so that every gap in a day is checked.
+    /// More than the 96 runs per day that `MIN_INTERVAL_MS` allows, so that every gap in a day is checked.
     const SAMPLES: usize = 100;
     if requested_schedule.cron.is_empty() {
         return Ok(None);

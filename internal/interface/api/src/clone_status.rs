@@ -22,8 +22,8 @@ pub fn clone_error(original: &str) -> UserError {
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
 
-/// Returns the problem that `jaco doctor` shows on a node whose new address no peer has confirmed, which would
-/// otherwise look like a failure of the WireGuard mesh. Only the affected node can detect this problem.
+/// Returns the problem that `jaco doctor` shows if this node has a new address that no peer has confirmed. Without this
+/// explanation, it would look like a failure of the WireGuard mesh. Only the affected node can detect this problem.
 pub(crate) fn unconfirmed(findings: &[(NodeId, SelfCheckFinding)]) -> Option<(String, String)> {
     let (key, text) = unconfirmed_detail();
     findings.iter().any(|(_, finding)| *finding == SelfCheckFinding::Unconfirmed).then(|| (key.to_owned(), text))
@@ -41,7 +41,8 @@ pub(crate) fn details(view: &View, findings: &[(NodeId, SelfCheckFinding)], node
     // `data_waits`: the node's data may be outdated, so its stateful replicas wait for `jaco node accept-data`.
     let awaiting_acceptance =
         record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::data_waits_message(hostname)));
-    // `is_ahead`: the node has Raft log entries that the cluster's only voter lost when that voter was restored.
+    // `is_ahead`: the cluster's only voter was restored from a snapshot, and lost Raft log entries that the node has
+    // already applied. The node can no longer replicate from that voter, so it is excluded from the cluster.
     let excluded = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::excluded_message(hostname)));
     let reported = findings.iter().filter(|(reported, _)| *reported == node.id).map(|(_, finding)| match finding {
         SelfCheckFinding::Restored => (SNAPSHOT_RESTORED_DETAIL, RESTORED_MESSAGE.to_owned()),

@@ -1,9 +1,9 @@
 //! Pulls images into Docker, pushes them to the cluster's image store, and removes them from Docker when they are
 //! unused.
 //!
-//! In Docker, an image that is pinned to a digest is named [`jaco_types::ContainerSpec::engine_image`]. It is pulled
-//! through the image store. If the store cannot fetch it, Docker pulls it directly from the registry and then pushes it
-//! to the store.
+//! An image that is pinned to a digest is tagged `jaco.internal/<name>:sha256-<hex>` in Docker (see
+//! [`jaco_types::ContainerSpec::engine_image`]). It is pulled through the image store. If the store cannot fetch it,
+//! Docker pulls it directly from the registry and then pushes it to the store.
 //!
 //! Every image name that JACO adds to Docker is listed in the [`inventory`], and no other name is ever removed.
 
@@ -35,8 +35,10 @@ pub struct ImageOptions {
 /// Manages the Docker images on this node.
 pub(crate) struct NodeImages {
     pub(crate) engine: Arc<dyn Engine>,
+    /// The cluster state.
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
+    /// The image store.
     images: Option<Arc<Images>>,
     inventory: Inventory,
     /// Notified when an image is waiting to be pushed to the image store.

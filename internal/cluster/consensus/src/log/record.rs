@@ -1,4 +1,6 @@
-//! Defines the protobuf messages that the log and snapshots store. Never reuse or change a field number.
+//! Defines the protobuf messages that the Raft log and snapshots store. Never reuse or change a field number.
+//!
+//! On disk, the log is a sequence of records, split across files called segments.
 
 use bytes::Bytes;
 
@@ -106,6 +108,7 @@ pub(crate) struct Heading {
     pub vote: Option<Vote>,
     #[prost(message, optional, tag = "2")]
     pub committed: Option<LogId>,
+    /// The newest entry that has been removed from the start of the log.
     #[prost(message, optional, tag = "3")]
     pub purged: Option<LogId>,
     /// The newest entry when the segment was started.

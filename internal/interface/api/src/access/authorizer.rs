@@ -2,8 +2,8 @@
 //!
 //! The authorizer also enforces the caller's limits ([`CallLimits`]) before any of the request body is read.
 //!
-//! - A call is authorized against the node's latest view, so a revocation takes effect on the first call after this
-//!   node applies it.
+//! - A call is authorized against this node's current copy of the cluster state (its view), so a revocation takes
+//!   effect on the first call after this node applies it.
 //! - An open stream is reauthorized when an operator or node record changes, every minute (certificates expire), and
 //!   when this node has had no leader for five seconds (it may have missed a revocation).
 //! - Streams on the control socket are exempt: socket access depends on file permissions, which the cluster does not
