@@ -90,10 +90,13 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
     for host in &hosts {
-        // Backups, alerts, the dashboard and previews are unavailable until the last node is upgraded.
+        // Commands that store newer records are unavailable until the last node is upgraded.
         let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
         expect_error(cluster.host(1), &init, 7, &["version_incompatible"])?;
         expect_error(cluster.host(1), &["alert", "silence"], 7, &["version_incompatible"])?;
+        expect_error(cluster.host(1), &["floating-ip", "add", "192.0.2.100"], 7, &["version_incompatible"])?;
+        expect_error(cluster.host(1), &["dns", "add", "example.org"], 7, &["version_incompatible"])?;
+        expect_error(cluster.host(1), &["node", "reboot", "--all", "--yes"], 7, &["version_incompatible"])?;
         expect_error(cluster.host(1), &["cluster", "set", "dashboard_domain=jaco.lan"], 7, &["version_incompatible"])?;
         expect_error(
             cluster.host(1),
