@@ -47,7 +47,7 @@ pub(crate) fn change(
             check_volume(view, name)?;
         }
     }
-    // A drill is a scheduled restore test.
+    // `drill` is the schedule of the restore test.
     if let Some(drill) = &request.drill {
         after.drill = schedule(drill, now_ms)?;
     }
