@@ -283,7 +283,7 @@ pub fn finish(view: &View, reboot: &Reboot, step: RebootStep, reason: &str, acto
     match drained {
         Some(drain) if !stays_drained => end_drain(&mut transaction, view, drain.node),
         // The node may never return, so `reschedule: always` applies again.
-        Some(drain) if step == RebootStep::Failed => {
+        Some(drain) if step == RebootStep::Failed && !is_responsive(view, drain.node) => {
             let key = drain.node.to_string();
             transaction.check_unchanged::<NodeOperation>(key.as_str(), view.version::<NodeOperation>(&key));
             transaction.put(NodeOperation { is_reboot: false, ..drain.clone() });

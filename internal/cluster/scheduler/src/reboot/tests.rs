@@ -252,3 +252,16 @@ fn a_node_that_may_still_be_shutting_down_does_not_count_toward_the_quorum() {
     assert!(rig.start(&request(&["b"])).unwrap_err().message.contains("only 1 of 3"));
     assert!(rig.start(&request(&["c"])).is_ok());
 }
+
+#[test]
+fn data_stays_on_a_node_whose_reboot_timed_out_unless_the_node_is_down() {
+    for (state, keeps_data) in [(NodeState::Draining, true), (NodeState::Down, false)] {
+        let mut rig = Rig::new();
+        rig.start(&request(&["c"])).unwrap();
+        assert_eq!(rig.check(), Rebooting);
+        rig.set_state(3, state);
+        assert_eq!(rig.run(1300), Failed);
+        let drain = rig.cluster.view().get::<NodeOperation>(&NodeId(3).to_string()).unwrap().clone();
+        assert_eq!(drain.is_reboot, keeps_data, "{state}");
+    }
+}
