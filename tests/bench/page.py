@@ -36,6 +36,8 @@ COMPARISON = ["Measurement", "JACO", "Peer", "Ratio"]
 TABLES: list[tuple[list[str], list[Row]]] = [
     (COMPARISON, [
         Row("HTTP requests", "ingress, vs. nginx", "nginx", in_chart=True),
+        Row("CPU time per HTTP request", "ingress, CPU time per request", "nginx", in_chart=True),
+        Row("CPU time per HTTPS request", "HTTPS, CPU time per request", "nginx", in_chart=True),
         Row("HTTPS requests", "HTTPS keep-alive", "nginx", in_chart=True),
         Row("HTTPS requests", "HTTPS keep-alive", "caddy", in_chart=True),
         Row("HTTPS latency, p99", "HTTPS keep-alive, p99", "nginx"),

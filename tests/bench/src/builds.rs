@@ -52,8 +52,8 @@ fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> an
         })?;
         ingress::wait_for_upstream("jaco", node.http())?;
         // Warm-up: opens the upstream connections.
-        ingress::wrk(&url, Duration::from_secs(1))?;
-        Ok(ingress::wrk(&url, settings.seconds(4.0, 1.0))?.per_second)
+        ingress::wrk(&url, Duration::from_secs(1), None)?;
+        Ok(ingress::wrk(&url, settings.seconds(4.0, 1.0), None)?.load.per_second)
     });
     Ok(())
 }

@@ -12,13 +12,12 @@ use anyhow::{Context, ensure};
 use jaco_lab::binary_path;
 
 use crate::engine::{Engine, require_docker};
-use crate::ingress::{p99_latency, publish, wrk};
+use crate::ingress::{Sample, cpu_per_request, p99_latency, publish, wrk};
 use crate::network::when_ready;
 use crate::node::{Node, free_addresses};
 use crate::process::{Process, cpu_seconds, memory, with_children};
 use crate::report::{Measure, Report, Row, Threshold};
 use crate::rounds::{Candidate, Series, alternate, rounds_for};
-use crate::stats::Load;
 use crate::{Settings, image, peers, progress};
 
 /// The measurements that can run individually.
@@ -107,7 +106,7 @@ fn rows<V>(
 }
 
 fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
-    let (nginx_threshold, caddy_threshold) = (Threshold::RatioAtLeast(1.0), Threshold::RatioAtLeast(3.0));
+    let (nginx_threshold, caddy_threshold) = (Threshold::RatioAtMost(0.9), Threshold::RatioAtLeast(3.0));
     let variants = [
         Candidate::ours("jaco", Some(Proxy::Jaco)),
         Candidate::other("nginx", Some(Proxy::Nginx)),
@@ -115,17 +114,22 @@ fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
         Candidate::other("caddy", Some(Proxy::Caddy)),
         Candidate::other("direct, without TLS", None),
     ];
-    let mut load = |variant: Option<Proxy>, length: Duration| -> anyhow::Result<Load> {
-        let Some(proxy) = variant else { return wrk(&format!("http://{}/", proxies.upstream), length) };
-        wrk(&format!("https://localhost:{}/", proxies.ready(proxy)?.address.port()), length)
+    let mut load = |variant: Option<Proxy>, length: Duration| -> anyhow::Result<Sample> {
+        let Some(proxy) = variant else { return wrk(&format!("http://{}/", proxies.upstream), length, None) };
+        let server = proxies.ready(proxy)?;
+        wrk(&format!("https://localhost:{}/", server.address.port()), length, Some(server.pid))
     };
     // Warm-up: opens the upstream connections and fills caches.
     alternate(report, "(m) warming up", 1, &variants, |variant| load(*variant, Duration::from_secs(1)));
     let (rounds, length) =
         (settings.pairs(rounds_for(&[nginx_threshold, caddy_threshold]), 2), settings.seconds(2.0, 1.0));
     let [loads @ .., direct] = alternate(report, "(m) requests", rounds, &variants, |variant| load(*variant, length));
-    let rate = |variant: &Series<Load>| variant.measure(|load| load.per_second);
-    let thresholds = [Some(nginx_threshold), None, Some(caddy_threshold)];
+    let cpu_rows = rows("HTTPS, CPU time per request", "µs", &loads, cpu_per_request);
+    for (row, threshold) in cpu_rows.into_iter().zip([Some(nginx_threshold), None, None]) {
+        report.add(row.threshold(threshold));
+    }
+    let rate = |variant: &Series<Sample>| variant.measure(|sample| sample.load.per_second);
+    let thresholds = [None, None, Some(caddy_threshold)];
     for (row, threshold) in rows("HTTPS keep-alive", "req/s", &loads, rate).into_iter().zip(thresholds) {
         report.add(row.baseline(direct.name, rate(&direct)).threshold(threshold));
     }

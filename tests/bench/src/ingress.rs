@@ -12,17 +12,27 @@ use serde_json::{Value, json};
 use crate::engine::{Engine, require_docker};
 use crate::image::{RESPONSE_BYTES, UPSTREAM_IMAGE, UPSTREAM_PORT};
 use crate::node::{Node, free_addresses};
+use crate::process::{cpu_seconds, with_children};
 use crate::report::{Measure, Report, Row, Threshold};
 use crate::rounds::{Candidate, Series, alternate, rounds_for};
 use crate::stats::{Load, micros};
 use crate::{Settings, image, peers};
 
-const THRESHOLD: Threshold = Threshold::RatioAtLeast(1.05);
+/// The maximum CPU time per request, relative to nginx.
+const THRESHOLD: Threshold = Threshold::RatioAtMost(1.0);
 const CONNECTIONS: &str = "64";
 const DOMAIN: &str = "localhost";
 const NOTE: &str = "the ingress of a jacod release build with a route to the upstream container; wrk with 2 threads and 64 \
                     keep-alive connections, 256-byte responses; the order rotates; ratios are medians of per-round ratios; \
                     the load generator and the upstream share the cores with the measured proxy";
+
+/// The result of one run of wrk.
+pub(crate) struct Sample {
+    pub(crate) load: Load,
+    /// The proxy's CPU time per request, in microseconds. It varies less than the request rate, which also depends on
+    /// how the kernel shares the cores between wrk, the proxy and the upstream.
+    pub(crate) cpu_micros: f64,
+}
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if require_docker().is_err() {
@@ -41,24 +51,24 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let upstream = publish(&node, &engine, "off")?;
     let dir = tempfile::Builder::new().prefix("peers-").tempdir()?;
     let [nginx_address, haproxy_address, bare_address] = free_addresses::<3>()?;
-    let _nginx = peers::nginx(dir.path(), nginx_address, upstream, None)?;
-    let _haproxy = peers::haproxy(dir.path(), haproxy_address, upstream, None)?;
-    let _bare = peers::baseline_proxy(dir.path(), bare_address, upstream)?;
+    let nginx = peers::nginx(dir.path(), nginx_address, upstream, None)?;
+    let haproxy = peers::haproxy(dir.path(), haproxy_address, upstream, None)?;
+    let bare = peers::baseline_proxy(dir.path(), bare_address, upstream)?;
     let variants = [
-        Candidate::ours("jaco", node.http()),
-        Candidate::other("nginx", nginx_address),
-        Candidate::other("hyper alone", bare_address),
-        Candidate::other("haproxy", haproxy_address),
-        Candidate::other("direct", upstream),
+        Candidate::ours("jaco", (node.http(), Some(node.pid()))),
+        Candidate::other("nginx", (nginx_address, Some(nginx.id()))),
+        Candidate::other("hyper alone", (bare_address, Some(bare.id()))),
+        Candidate::other("haproxy", (haproxy_address, Some(haproxy.id()))),
+        Candidate::other("direct", (upstream, None)),
     ];
-    let load = |address: &SocketAddr, length: Duration| {
-        wait_for_upstream("the upstream responds", *address)?;
-        wrk(&format!("http://{address}/"), length)
+    let load = |&(address, proxy): &(SocketAddr, Option<u32>), length: Duration| {
+        wait_for_upstream("the upstream responds", address)?;
+        wrk(&format!("http://{address}/"), length, proxy)
     };
     // Warm-up: opens the upstream connections and fills caches.
-    alternate(report, "(c) warming up", 1, &variants, |address| load(address, Duration::from_secs(1)));
+    alternate(report, "(c) warming up", 1, &variants, |variant| load(variant, Duration::from_secs(1)));
     let (rounds, length) = (settings.pairs(rounds_for(&[THRESHOLD]), 2), settings.seconds(2.0, 1.0));
-    let loads = alternate(report, "(c) requests", rounds, &variants, |address| load(address, length));
+    let loads = alternate(report, "(c) requests", rounds, &variants, |variant| load(variant, length));
     add_figures(report, &loads);
     Ok(())
 }
@@ -86,7 +96,10 @@ pub(crate) fn wait_for_upstream(name: &str, address: SocketAddr) -> anyhow::Resu
     Ok(())
 }
 
-pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
+/// Runs wrk. `proxy` is the PID of the process whose CPU time is measured, including that of its children.
+pub(crate) fn wrk(url: &str, length: Duration, proxy: Option<u32>) -> anyhow::Result<Sample> {
+    let cpu_time = || proxy.map_or(Ok(0.0), |pid| with_children(pid, cpu_seconds));
+    let before = cpu_time()?;
     // wrk has no option to select curves, and its handshakes are part of the measured time. With OpenSSL's defaults, it
     // uses X25519 with every server. A system configuration may prefer P-384, which JACO's ingress accepts and the
     // peers do not.
@@ -99,7 +112,12 @@ pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "wrk: {text}{}", String::from_utf8_lossy(&output.stderr));
-    parse_wrk(&text)
+    Ok(Sample { load: parse_wrk(&text)?, cpu_micros: (cpu_time()? - before) * 1e6 / request_count(&text)? })
+}
+
+fn request_count(text: &str) -> anyhow::Result<f64> {
+    let line = text.lines().find_map(|line| line.split_once(" requests in "));
+    Ok(line.with_context(|| format!("wrk printed no request count: {text}"))?.0.trim().parse()?)
 }
 
 /// Parses wrk's report. Fails if wrk counted errors, or responses other than 2xx and 3xx.
@@ -127,12 +145,16 @@ fn wrk_micros(text: &str) -> anyhow::Result<f64> {
     bail!("{text:?} is not a wrk duration")
 }
 
-fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Series<Load>; 5]) {
-    let rate_versus = |other: &Series<Load>| {
+fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Series<Sample>; 5]) {
+    for (peer, threshold) in [(nginx, Some(THRESHOLD)), (haproxy, None), (bare, None)] {
+        let row = Row::new('c', "ingress, CPU time per request", "µs", cpu_per_request(jaco));
+        report.add(row.versus(peer.name, cpu_per_request(peer)).threshold(threshold));
+    }
+    let rate_versus = |other: &Series<Sample>| {
         let row = Row::new('c', &format!("ingress, vs. {}", other.name), "req/s", rate(jaco));
         row.versus(other.name, rate(other)).note(NOTE)
     };
-    report.add(rate_versus(nginx).baseline(bare.name, rate(bare)).threshold(THRESHOLD));
+    report.add(rate_versus(nginx).baseline(bare.name, rate(bare)));
     report.add(rate_versus(haproxy).baseline(bare.name, rate(bare)));
     report.add(rate_versus(direct));
     for peer in [nginx, haproxy] {
@@ -141,19 +163,23 @@ fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Seri
     }
 }
 
-fn rate(variant: &Series<Load>) -> Measure {
-    let loads: Vec<Load> = variant.values().copied().collect();
+fn rate(variant: &Series<Sample>) -> Measure {
+    let loads: Vec<Load> = variant.values().map(|sample| sample.load).collect();
     let over = Load::over(&loads);
     let rounds: Vec<Value> = loads.iter().map(Load::json).collect();
     variant
-        .measure(|load| load.per_second)
+        .measure(|sample| sample.load.per_second)
         .detail(format!("p99 {}", micros(over.p99)))
         .numbers(json!({ "p50_us": over.p50, "p99_us": over.p99, "rounds": rounds }))
 }
 
 /// Returns the p99 latency in milliseconds.
-pub(crate) fn p99_latency(variant: &Series<Load>) -> Measure {
-    variant.measure(|load| load.p99 / 1e3)
+pub(crate) fn p99_latency(variant: &Series<Sample>) -> Measure {
+    variant.measure(|sample| sample.load.p99 / 1e3)
+}
+
+pub(crate) fn cpu_per_request(variant: &Series<Sample>) -> Measure {
+    variant.measure(|sample| sample.cpu_micros)
 }
 
 #[cfg(test)]
@@ -166,6 +192,7 @@ mod tests {
     fn a_report_of_wrk_is_read() {
         let load = parse_wrk(GOOD).unwrap();
         assert_eq!((load.per_second, load.p50, load.p99), (62012.34, 642.0, 3540.0));
+        assert_eq!(request_count(GOOD).unwrap(), 321.0);
         assert_eq!(wrk_micros("1.50s").unwrap(), 1.5e6);
     }
 

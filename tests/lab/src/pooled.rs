@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -71,10 +71,10 @@ pub fn stored_orders(database: &Host) -> anyhow::Result<BTreeSet<u64>> {
     rows.lines().map(|row| row.parse().with_context(|| format!("no order: {row}"))).collect()
 }
 
-/// A client that sends ten requests per second, alternating between the paths and between its hosts.
+/// A client that sends ten requests per second, alternating between the paths and between its addresses.
 #[derive(Debug, Default)]
 pub struct Client {
-    hosts: Mutex<Vec<Ipv4Addr>>,
+    addresses: Mutex<Vec<Ipv4Addr>>,
     next_number: AtomicU64,
     ended: Mutex<Vec<Request>>,
 }
@@ -82,7 +82,16 @@ pub struct Client {
 impl Client {
     /// Directs subsequent requests to these hosts, as a load balancer with a perfect health check would.
     pub fn use_hosts<'a>(&self, hosts: impl IntoIterator<Item = &'a Host>) {
-        *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts.into_iter().map(Host::address).collect();
+        *self.addresses() = hosts.into_iter().map(Host::address).collect();
+    }
+
+    /// Directs subsequent requests to one address, such as a floating IP.
+    pub fn use_address(&self, address: Ipv4Addr) {
+        *self.addresses() = vec![address];
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, Vec<Ipv4Addr>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the completed requests, in the order in which they were sent.
@@ -137,7 +146,7 @@ impl Client {
             0 => (Path::Ping, "GET /ping".to_owned()),
             _ => (Path::Order, format!("POST /orders/{number}")),
         };
-        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let hosts = self.addresses().clone();
         let exchange = async {
             let host = hosts.get((number as usize / 2) % hosts.len().max(1)).context("the client has no host")?;
             let mut stream = TcpStream::connect((*host, 80)).await?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
@@ -29,7 +29,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const WEBHOOK_PORT: u16 = 9999;
 
 /// The host that the fault is injected into. It always runs Redis, and one replica each of nginx and the application.
-/// The worker is co-located with the database.
+/// Under JACO, it also holds the floating IP. The worker is co-located with the database.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Target {
     pub(super) is_leader: bool,
@@ -111,7 +111,11 @@ impl Trial {
     pub(super) fn run(self, fault: Fault, delay: Duration) -> anyhow::Result<Outcome> {
         let (lab, client) = (self.site.lab(), Client::default());
         let host = lab.host(self.victim);
-        client.use_hosts(lab.hosts().iter().filter(|other| other.name() != host.name()));
+        match self.site.side() {
+            Side::Jaco => client.use_address(add_floating_ip(host)?),
+            // Swarm has no floating IPs. A client that avoids the faulty host from the start favors Swarm.
+            Side::Swarm => client.use_hosts(lab.hosts().iter().filter(|other| other.name() != host.name())),
+        }
         let listener = lab.network().inside(|| TcpListener::bind(("0.0.0.0", WEBHOOK_PORT)))??;
         Inbox::during(&listener, |inbox| {
             let (began, status_at) = client.during(lab, || {
@@ -172,6 +176,15 @@ impl Trial {
             Ok((began, status.join().map_err(|_| anyhow!("the status watcher panicked"))?))
         })
     }
+}
+
+/// Adds a floating IP with this holder.
+fn add_floating_ip(holder: &Host) -> anyhow::Result<Ipv4Addr> {
+    let [a, b, c, _] = holder.address().octets();
+    let address = Ipv4Addr::new(a, b, c, 100);
+    holder.jaco_json(&["floating-ip", "add", &address.to_string()])?;
+    holder.jaco_json(&["floating-ip", "move", &address.to_string(), holder.name()])?;
+    Ok(address)
 }
 
 /// Returns the problems from `jaco status`. For Swarm, returns the nodes that are not ready, in the same format.
