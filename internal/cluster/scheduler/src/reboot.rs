@@ -8,6 +8,7 @@ mod request;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use jaco_state::{Transaction, View};
@@ -82,7 +83,8 @@ fn advance(
         {
             return Err("its replicas did not start on other nodes in time; see `jaco status`".into());
         }
-        (RebootStep::Recovering, _) if reboot.owns_drain => {
+        // The new boot ID may arrive before the first heartbeat. Until then, only the drain keeps data on the node.
+        (RebootStep::Recovering, _) if reboot.owns_drain && is_responsive(view, node.id) => {
             let mut transaction = store(view, Reboot { owns_drain: false, ..reboot.clone() }, Actor::System);
             if operation.is_some_and(|drain| drain.is_reboot) {
                 end_drain(&mut transaction, view, node.id);
@@ -92,7 +94,8 @@ fn advance(
         (RebootStep::Checking, _) => (CHECK_TIMEOUT, Duration::ZERO),
         // Resolvers keep sending clients to the node until its record expires.
         (RebootStep::Draining, Some(_)) => {
-            let ttl = managed_names(view).map(|name| name.ttl).max().filter(|_| has_peer_in_dns(view, node.id));
+            let leaves_dns = !replaceable_addresses(view, node.id).is_empty();
+            let ttl = managed_names(view).map(|name| name.ttl).max().filter(|_| leaves_dns);
             (STEP_TIMEOUT, Duration::from_secs(ttl.unwrap_or_default().into()))
         }
         (RebootStep::Rebooting | RebootStep::Recovering, _) => (STEP_TIMEOUT, RECOVERY_PERIOD),
@@ -188,9 +191,8 @@ fn awaited_traffic(view: &View, node: NodeId) -> Option<String> {
     if let Some(ip) = view.list::<FloatingIp>().find(is_moving) {
         return Some(format!("floating IP {} to move", ip.address));
     }
-    let owners = dns_addresses(view);
-    let has_node = |name: &&DnsName| name.addresses.iter().any(|address| owners.get(address) == Some(&node));
-    let name = managed_names(view).find(has_node).filter(|_| has_peer_in_dns(view, node))?;
+    let leaving = replaceable_addresses(view, node);
+    let name = managed_names(view).find(|name| !name.addresses.is_disjoint(&leaving))?;
     Some(format!("its address to be removed from {}", name.name))
 }
 
@@ -198,16 +200,16 @@ fn managed_names(view: &View) -> impl Iterator<Item = &DnsName> {
     view.list::<DnsName>().filter(|name| !name.is_paused)
 }
 
-/// Whether the node has addresses for DNS, and other nodes can replace each of them.
-fn has_peer_in_dns(view: &View, node: NodeId) -> bool {
+/// Returns the node's addresses for DNS that another node can replace with one of the same family.
+fn replaceable_addresses(view: &View, node: NodeId) -> BTreeSet<IpAddr> {
     let owners = dns_addresses(view);
     let has_peer = |is_ipv4| {
         owners
             .iter()
             .any(|(address, other)| address.is_ipv4() == is_ipv4 && *other != node && accepts_traffic(view, *other))
     };
-    let mut own = owners.iter().filter(|(_, owner)| **owner == node).peekable();
-    own.peek().is_some() && own.all(|(address, _)| has_peer(address.is_ipv4()))
+    let own = owners.iter().filter(|(_, owner)| **owner == node).map(|(address, _)| *address);
+    own.filter(|address| has_peer(address.is_ipv4())).collect()
 }
 
 /// Returns the services that have a replica that is neither running nor completed. Job runs do not count.
@@ -266,15 +268,18 @@ pub fn store(view: &View, reboot: Reboot, actor: impl Into<Actor>) -> Transactio
     transaction
 }
 
-/// Returns the transaction that ends a reboot with this step. It also ends the reboot's drain, unless the node may still
-/// be about to go down.
+/// Returns the transaction that ends a reboot with this step. It also ends the reboot's drain, unless the node may be down
+/// or about to go down.
 pub fn finish(view: &View, reboot: &Reboot, step: RebootStep, reason: &str, actor: impl Into<Actor>) -> Transaction {
     let hostname = reboot.current().map(ToString::to_string).unwrap_or_default();
     let drain = current_node(view, reboot).and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
     let drained = drain.filter(|drain| reboot.owns_drain && drain.is_reboot);
-    let stays_drained = drained.is_some() && reboot.step == RebootStep::Rebooting;
+    let stays_drained = drained.is_some() && matches!(reboot.step, RebootStep::Rebooting | RebootStep::Recovering);
     let message = match stays_drained {
-        true => format!("{reason}; once the node is back, run `jaco node uncordon {hostname}`"),
+        true => format!(
+            "{reason}; once the node is back, run `jaco node uncordon {hostname}`; if it is lost, `jaco node drain \
+             {hostname}` lets `reschedule: always` apply"
+        ),
         false => reason.to_owned(),
     };
     let details = [("result", step.to_string()), ("hostname", hostname), ("reason", message.clone())];

@@ -189,6 +189,12 @@ fn an_earlier_drain_and_an_earlier_failure_are_left_as_they_are() {
 #[test]
 fn a_node_reboots_only_after_its_floating_ip_has_moved_and_its_dns_record_has_expired() {
     let mut rig = Rig::new();
+    // No other node could replace the IPv6 address, so it stays published.
+    let nodes = [(1, "a", &["203.0.113.1"][..]), (3, "c", &["203.0.113.3", "2001:db8::3"])];
+    for (id, host, addresses) in nodes {
+        let public_names = addresses.iter().map(|address| jaco_types::PublicName::new(*address).unwrap()).collect();
+        rig.write(|transaction| _ = transaction.put(Node { public_names, ..ready_node(id, host).node }));
+    }
     let new = FloatingIp::new([192, 0, 2, 100].into(), String::new(), String::new());
     let ip = FloatingIp { candidates: VOTERS.into(), holder: Some(NodeId(3)), is_active: true, ..new };
     let mut name = DnsName {
@@ -206,7 +212,7 @@ fn a_node_reboots_only_after_its_floating_ip_has_moved_and_its_dns_record_has_ex
     assert_eq!((rig.run(100), rig.awaited()), (Draining, "floating IP 192.0.2.100 to move".into()));
     rig.write(|transaction| _ = transaction.put(FloatingIp { holder: Some(NodeId(1)), ..ip }));
     assert_eq!((rig.run(100), rig.awaited()), (Draining, "its address to be removed from example.org".into()));
-    name.addresses.retain(|address| dns_addresses(&rig.cluster.view())[address] != NodeId(3));
+    name.addresses.remove(&[203, 0, 113, 3].into());
     rig.write(|transaction| _ = transaction.put(name));
     assert_eq!((rig.run(59), rig.run(3)), (Draining, Rebooting));
 }
@@ -264,4 +270,16 @@ fn data_stays_on_a_node_whose_reboot_timed_out_unless_the_node_is_down() {
         let drain = rig.cluster.view().get::<NodeOperation>(&NodeId(3).to_string()).unwrap().clone();
         assert_eq!(drain.is_reboot, keeps_data, "{state}");
     }
+}
+
+#[test]
+fn the_drain_outlasts_a_new_boot_id_until_the_node_sends_heartbeats() {
+    let mut rig = Rig::new();
+    rig.start(&request(&["c"])).unwrap();
+    assert_eq!(rig.check(), Rebooting);
+    rig.set_state(3, NodeState::Down);
+    rig.boot();
+    assert_eq!((rig.run(60), rig.is_drained(3)), (Recovering, true));
+    rig.set_state(3, NodeState::Joining);
+    assert_eq!((rig.run(1), rig.is_drained(3)), (Recovering, false));
 }
