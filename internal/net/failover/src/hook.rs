@@ -69,7 +69,7 @@ impl Hook {
                 Some(reason) => format!("hook {path} failed: {}", printable(reason)),
                 None => format!("hook {path} failed ({status}); its standard error is in the node's journal"),
             }),
-            Ok(Err(error)) => Err(format!("cannot run hook {path}: {error}")),
+            Ok(Err(error)) => Err(format!("cannot run hook {path}, which every node must have: {error}")),
             Err(_elapsed) => Err(format!("hook {path} timed out after {} s", PROVIDER_TIMEOUT.as_secs())),
         }
     }

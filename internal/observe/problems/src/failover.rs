@@ -20,7 +20,8 @@ fn dns_name(v1::DnsName { name, state, failure, .. }: &v1::DnsName) -> Option<Pr
         ),
         "failed" => (
             format!("cannot update the DNS records of {name}: {failure}"),
-            "a failed node stays in DNS until this is fixed; to replace the credentials, run `jaco dns login`"
+            "a failed node stays in DNS until this is fixed; check that the leader can reach the provider, or replace \
+             invalid credentials with `jaco dns login`"
                 .to_owned(),
         ),
         _ => return None,

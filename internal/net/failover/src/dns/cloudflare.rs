@@ -90,13 +90,6 @@ impl Cloudflare {
         Ok(Cloudflare { zone_id: id, name_servers, ..account })
     }
 
-    /// Creates and deletes a record, because the API has no other way to show that a token may do so.
-    pub(super) async fn check(&self, http: &Client, zone: &Domain) -> Result<(), ProviderError> {
-        let (name, value) = (format!("_jaco-check.{zone}"), vec![Value::Text("jaco dns login".to_owned())]);
-        self.apply(http, &Change { name: &name, ttl: MIN_TTL, add: value.clone(), remove: Vec::new() }).await?;
-        self.apply(http, &Change { name: &name, ttl: MIN_TTL, add: Vec::new(), remove: value }).await
-    }
-
     pub(super) async fn addresses(&self, http: &Client, name: &str) -> Result<BTreeSet<IpAddr>, ProviderError> {
         let address = |record: ListedRecord| match record.value()? {
             Value::Address(address) => Some(address),

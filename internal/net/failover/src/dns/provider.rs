@@ -8,7 +8,7 @@ use jaco_state::View;
 use jaco_types::{Domain, UserError};
 use serde::{Deserialize, Serialize};
 
-use super::cloudflare::Cloudflare;
+use super::cloudflare::{self, Cloudflare};
 use super::rfc2136::Rfc2136;
 use super::{Change, Dns, Value, zone_of};
 use crate::error::{FailoverError, ProviderError};
@@ -59,10 +59,21 @@ impl<'a> Zone<'a> {
         let zone = Zone { dns, provider };
         match &zone.provider {
             Provider::Rfc2136(server) => server.check().await?,
-            Provider::Cloudflare(cloudflare) => cloudflare.check(&dns.http, name).await?,
-            Provider::Hook { .. } => drop(zone.addresses(name).await?),
+            Provider::Cloudflare(_) => zone.check_write_access(name).await?,
+            Provider::Hook { .. } => {
+                zone.addresses(name).await?;
+                zone.check_write_access(name).await?;
+            }
         }
         Ok(zone)
+    }
+
+    /// Creates and deletes a record, for providers that have no dry run.
+    async fn check_write_access(&self, zone: &Domain) -> Result<(), ProviderError> {
+        let (name, add) = (format!("_jaco-check.{zone}"), vec![Value::Text("jaco-dns-login".to_owned())]);
+        let change = Change { name: &name, ttl: cloudflare::MIN_TTL, add, remove: Vec::new() };
+        self.apply(&change).await?;
+        self.apply(&Change { add: Vec::new(), remove: change.add, ..change }).await
     }
 
     /// Returns the content of the name's A and AAAA records.
@@ -96,7 +107,7 @@ impl<'a> Zone<'a> {
     }
 
     /// Replaces the name's node addresses (`own`) with `wanted`, and returns its other addresses. Unless `rewrites` is
-    /// set, nothing is written if the records already match.
+    /// set, nothing is written if the records already match. If it is set, a partial change is rolled back.
     pub(super) async fn publish(
         &self,
         records: &Records<'_>,
@@ -109,8 +120,18 @@ impl<'a> Zone<'a> {
             let adds_all = rewrites || matches!(self.provider, Provider::Rfc2136(_));
             let missing = wanted.iter().filter(|address| adds_all || !listed.contains(address));
             let add = missing.copied().map(Value::Address).collect();
-            let remove = (&listed & own).difference(wanted).copied().map(Value::Address).collect();
-            self.apply(&Change { name: name.as_str(), ttl, add, remove }).await?;
+            let values = |addresses: BTreeSet<IpAddr>| addresses.into_iter().map(Value::Address).collect();
+            let change = Change { name: name.as_str(), ttl, add, remove: values(&(&listed & own) - wanted) };
+            if let Err(error) = self.apply(&change).await {
+                // A dynamic update is atomic.
+                if rewrites && !matches!(self.provider, Provider::Rfc2136(_)) {
+                    let rollback = Change { add: change.remove, remove: values(wanted - &listed), ..change };
+                    if let Err(ProviderError { reason, .. }) = self.apply(&rollback).await {
+                        return Err(format!("{}; some records may have changed: {reason}", error.reason).into());
+                    }
+                }
+                return Err(error);
+            }
             if !listed.is_subset(own) {
                 listed = self.addresses(name).await?;
             }

@@ -100,7 +100,7 @@ impl Rfc2136 {
             },
             (ResponseCode::YXRRSet, None) => "the name is an alias; remove its CNAME record first".to_owned(),
             (ResponseCode::Refused | ResponseCode::NotAuth, None) => {
-                "check that it is the zone's primary server, and that it allows this key to make updates".to_owned()
+                "check the zone's name, that this is its primary server, and that the key may make updates".to_owned()
             }
             (code, None) => format!("it responded with {code}"),
         };

@@ -17,14 +17,34 @@ fn install(cluster: &Cluster, script: &str) {
 }
 
 #[tokio::test]
-async fn a_hook_that_cannot_list_records_is_rejected() {
+async fn a_hook_that_cannot_list_or_change_records_is_rejected() {
     let cluster = Cluster::new();
     cluster.rejects(cluster.login([ZONE, "hook", "/bin/true", ""]), ValidationFailed, "file name").await;
     cluster.rejects(cluster.login([ZONE, "hook", "dns", ""]), ProviderFailed, "cannot run hook").await;
-    for (script, reason) in [("echo token expired; exit 1", "token expired"), ("echo ok", "only IP addresses")] {
+    let cases = [
+        ("echo token expired; exit 1", "token expired"),
+        ("echo ok", "only IP addresses"),
+        ("[ $1 = list ] || { echo read-only token; exit 1; }", "read-only token"),
+    ];
+    for (script, reason) in cases {
         install(&cluster, script);
         cluster.rejects(cluster.login([ZONE, "hook", "dns", ""]), ProviderFailed, reason).await;
     }
+}
+
+#[tokio::test]
+async fn a_name_that_is_only_partly_published_is_rolled_back() {
+    let cluster = Cluster::new();
+    let script = r#"case $1$4 in list) ls $0.d;; add192.0.2.2) echo quota; exit 1;;
+                    add*) touch $0.d/$4;; remove*) rm -f $0.d/$4;; esac"#;
+    install(&cluster, script);
+    let records = cluster.hooks.path().join("dns.d");
+    std::fs::create_dir(&records).unwrap();
+    std::fs::write(records.join("192.0.2.3"), "").unwrap();
+    cluster.login([ZONE, "hook", "dns", ""]).await.unwrap();
+    cluster.rejects(cluster.add(WWW, 30), ProviderFailed, "quota").await;
+    let left = Vec::from_iter(std::fs::read_dir(records).unwrap().map(|record| record.unwrap().file_name()));
+    assert_eq!(left, ["192.0.2.3"]);
 }
 
 #[tokio::test]
