@@ -17,7 +17,7 @@ use jaco_runtime::NetworkProblem;
 use jaco_state::View;
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{NodeId, NodeState, NodeStatus, PingResults, ReplicaDesired};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::error::LoopError;
 use crate::host::Host;
@@ -131,16 +131,35 @@ impl Probes {
     }
 }
 
+/// Decides whether to report [`Probes::is_isolated`]. Without a quorum, nodes that have failed are still listed as being
+/// in contact with the leader. A survivor would then report its isolation as soon as the first of them returns.
+#[derive(Default)]
+struct Isolation {
+    is_reported: bool,
+    last_without_quorum: Option<Instant>,
+}
+
+impl Isolation {
+    async fn update(&mut self, is_isolated: bool, has_quorum: impl Future<Output = bool>) -> bool {
+        if is_isolated && !self.is_reported && !has_quorum.await {
+            self.last_without_quorum = Some(Instant::now());
+        }
+        self.is_reported = is_isolated && self.last_without_quorum.is_none_or(|at| at.elapsed() >= REPORT_DELAY);
+        self.is_reported
+    }
+}
+
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
     probes: Probes,
     link: LinkQuality,
+    isolation: Isolation,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, probes: Probes::default(), link: LinkQuality::default() }
+        Pass { shared, host, probes: Probes::default(), link: LinkQuality::default(), isolation: Isolation::default() }
     }
 
     /// Probes these peers. Returns whether any peer responded after a lost ping or a missed probe.
@@ -200,7 +219,9 @@ impl LoopBody for Pass {
         let Some(result) = context.shutdown.run_until_cancelled(probing).await else { return Ok(()) };
         result.map_err(LoopError::Probe)?;
         self.shared.report(NetworkProblem::PacketLoss, self.link.is_lossy.then_some(LOSSY));
-        self.shared.report(NetworkProblem::MeshIsolated, self.probes.is_isolated(&store.view()).then_some(ISOLATED));
+        let has_quorum = async { matches!(timeout(INTERVAL, store.linearizable_view()).await, Ok(Ok(_))) };
+        let is_isolated = self.isolation.update(self.probes.is_isolated(&store.view()), has_quorum).await;
+        self.shared.report(NetworkProblem::MeshIsolated, is_isolated.then_some(ISOLATED));
         Ok(())
     }
 }
@@ -294,6 +315,18 @@ mod tests {
         assert!(prober.is_isolated());
         prober.cluster.set_state(2, NodeState::Down);
         assert!(!prober.is_isolated(), "one of two");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn isolation_is_reported_only_once_the_quorum_has_been_back_for_a_while() {
+        let mut isolation = Isolation::default();
+        for (seconds, has_quorum, is_reported) in
+            [(0, false, false), (4, true, false), (1, true, true), (1, false, true)]
+        {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            assert_eq!(isolation.update(true, async { has_quorum }).await, is_reported);
+        }
+        assert!(!isolation.update(false, std::future::pending()).await);
     }
 
     #[tokio::test(start_paused = true)]
