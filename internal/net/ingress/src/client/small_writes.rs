@@ -1,6 +1,7 @@
 //! Coalesces the buffers of a small message into a single plain write.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -34,15 +35,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SmallWrites<S> {
         if bufs.iter().map(|buf| buf.len()).sum::<usize>() > MAX_COALESCED_BYTES {
             return Pin::new(&mut self.0).poll_write_vectored(cx, bufs);
         }
-        let mut copied = [0; MAX_COALESCED_BYTES];
-        let mut length = 0;
-        for buf in bufs {
-            if let Some(slot) = copied.get_mut(length..length + buf.len()) {
-                slot.copy_from_slice(buf);
-                length += buf.len();
-            }
-        }
-        Pin::new(&mut self.0).poll_write(cx, copied.get(..length).unwrap_or_default())
+        let mut space = [MaybeUninit::uninit(); MAX_COALESCED_BYTES];
+        let mut copied = ReadBuf::uninit(&mut space);
+        bufs.iter().for_each(|buf| copied.put_slice(buf));
+        Pin::new(&mut self.0).poll_write(cx, copied.filled())
     }
 
     fn is_write_vectored(&self) -> bool {
