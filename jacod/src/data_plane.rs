@@ -67,6 +67,11 @@ pub(crate) fn take_restart_marker(config: &Config) -> bool {
     std::fs::remove_dir(config.unix_socket.with_file_name("restarting")).is_ok()
 }
 
+/// Returns the socket on which systemd starts one instance of `jaco-data-plane@.service` for each connection.
+pub(crate) fn systemd_socket(config: &Config) -> Option<PathBuf> {
+    Some(config.unix_socket.with_file_name("data-plane.sock")).filter(|socket| socket.exists())
+}
+
 /// The daemon's connection to the data plane, until a task takes it over.
 pub(crate) struct Connection {
     startup: Startup,
@@ -110,9 +115,10 @@ pub(crate) async fn connect(
 /// Uses systemd if it listens, because it runs the process as another user. There is no fallback from systemd to a child
 /// process: a compromised data plane could provoke it, to get the daemon's privileges.
 fn launcher(config: &Config) -> Launcher {
-    let socket = config.unix_socket.with_file_name("data-plane.sock");
-    // systemd starts one instance of `jaco-data-plane@.service` for each connection.
-    if socket.exists() { Box::new(move || UnixStream::connect(&socket)) } else { Box::new(start_child) }
+    match systemd_socket(config) {
+        Some(socket) => Box::new(move || UnixStream::connect(&socket)),
+        None => Box::new(start_child),
+    }
 }
 
 fn start_child() -> std::io::Result<UnixStream> {

@@ -133,7 +133,11 @@ impl Cycle {
             }
             fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
-        let is_restart = data_plane::take_restart_marker(config);
+        // systemd skips `ExecStop` while the daemon is starting, so the marker is missing. After a stop, systemd stops
+        // the data plane itself.
+        let is_starting = !self.parts.monitoring.ready.load(Ordering::Acquire);
+        let is_restart =
+            data_plane::take_restart_marker(config) || (is_starting && data_plane::systemd_socket(config).is_some());
         if let Some(cluster) = self.parts.cluster.as_ref().filter(|_| !is_restart) {
             cluster.failover.floating_ips.hand_over().await;
         }

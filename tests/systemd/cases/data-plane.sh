@@ -47,6 +47,17 @@ keep_psql_open() {
 # The daemon is ready before its userspace mesh is. Without this wait, a series of restarts would be one long outage.
 websocket_echoes() { rm -f "$work/long-echoed" && soon test -e "$work/long-echoed"; }
 
+# The second restart arrives when the new daemon has its signal handlers, but is not ready yet.
+restart_twice() {
+    on 3 timeout 30 bash -e <<'END'
+systemctl restart --no-block jaco
+until [ "$(systemctl is-active jaco)" = activating ]; do :; done
+caught_signals() { awk '/SigCgt/ { print $2 }' "/proc/$(systemctl show --value -p MainPID jaco)/status"; }
+until mask=$(caught_signals 2>/dev/null) && ((0x$mask & 0x4000)); do :; done
+systemctl restart jaco
+END
+}
+
 restart_kill_and_upgrade() {
     local first invocation
     first=$(on 3 pgrep --exact jaco-data-plane)
@@ -54,6 +65,8 @@ restart_kill_and_upgrade() {
         on 3 systemctl restart jaco
         websocket_echoes
     done
+    restart_twice
+    websocket_echoes
     for _ in $(seq 5); do
         soon all_ready 3
         invocation=$(on 3 systemctl show --value -p InvocationID jaco)
