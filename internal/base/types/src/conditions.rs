@@ -33,6 +33,8 @@ pub const FORWARD_DROPS_DETAIL: &str = "forward_drops";
 pub const MESH_ISOLATED_DETAIL: &str = "mesh_isolated";
 /// Node status detail: high packet loss to most other nodes.
 pub const PACKET_LOSS_DETAIL: &str = "packet_loss";
+/// Node status detail: the data plane is not responding. Clients are sent to other nodes, and the replicas stay.
+pub const DATA_PLANE_DETAIL: &str = "data_plane";
 /// Node status detail: the leader is evicting (rescheduling) the node's replicas, because Docker or the node's
 /// container network has been failing for some time. See [`NodeConditions::can_serve`].
 pub const EVICTED_DETAIL: &str = "evicted";

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, FloatingIp, Node, NodeId, NodeOperation, NodeState, NodeStatus, PublicName, Stored, is_public_address,
+    Actor, DATA_PLANE_DETAIL, FloatingIp, Node, NodeId, NodeOperation, NodeState, NodeStatus, PublicName, Stored,
+    is_public_address,
 };
 
 use crate::liveness::{Sessions, UNREACHABLE_TIMEOUT};
@@ -23,7 +24,7 @@ const MAX_HEARTBEAT_AGE: Duration = Duration::from_secs(2);
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether clients should be sent to this node: it is ready, is not being drained, and can forward requests to
-/// the other nodes.
+/// all replicas.
 pub fn accepts_traffic(view: &View, node: NodeId) -> bool {
     status(view, node).is_some_and(|status| status.state == NodeState::Ready && !should_release(view, status))
 }
@@ -34,7 +35,9 @@ fn status(view: &View, node: NodeId) -> Option<&NodeStatus> {
 
 /// Unlike in [`accepts_traffic`], the state does not count: a node that is `joining` after a restart serves as before.
 fn should_release(view: &View, status: &NodeStatus) -> bool {
-    view.get::<NodeOperation>(&status.id.to_string()).is_some() || !status.conditions().is_reachable
+    view.get::<NodeOperation>(&status.id.to_string()).is_some()
+        || !status.conditions().is_reachable
+        || status.details.contains_key(DATA_PLANE_DETAIL)
 }
 
 /// Returns the transactions that move floating IPs away from failed or draining nodes. `leader` is this node.
@@ -48,7 +51,8 @@ pub fn assign_floating_ips(view: &View, term: u64, leader: NodeId, sessions: &Se
             None => (ip.failed_over_to(next_holder(view, ip, is_alive)?), "failover"),
             Some(holder) if should_release(view, holder) => {
                 let next = next_holder(view, ip, |node| is_alive(node) && accepts_traffic(view, node))?;
-                (ip.moved_to(next), "drain")
+                let is_drained = view.get::<NodeOperation>(&holder.id.to_string()).is_some();
+                (ip.moved_to(next), if is_drained { "drain" } else { "unhealthy" })
             }
             Some(_) => return None,
         };

@@ -3,19 +3,22 @@
 mod feed;
 mod process;
 mod startup;
+mod status;
 mod totals;
 
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use jaco_ingress::{FailedRequest, Stats, VersionedTable};
 use jaco_network::ResolverLink;
-use jaco_types::UnavailablePorts;
-use tokio::sync::{mpsc, watch};
+use jaco_state::{Transaction, View};
+use jaco_types::{NodeId, UnavailablePorts};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use self::process::Process;
@@ -34,6 +37,9 @@ const REMOTE_TABLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Like `REMOTE_TABLE_TIMEOUT`, for a local container. Without a leader, that table never arrives, and the container
 /// must still stop.
 const LOCAL_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The data plane is unresponsive after two periods of this length without a heartbeat response. A single timeout would
+/// also expire when it was this daemon that was suspended.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The daemon's sources of the tables, and its receivers of the data plane's events.
 pub struct Channels {
@@ -79,6 +85,10 @@ pub struct DataPlane {
     /// The latest table that the current process has activated.
     applied: watch::Sender<VersionedTable>,
     unavailable_ports: watch::Sender<UnavailablePorts>,
+    /// Whether the current process hangs, or cannot be started again.
+    is_unresponsive: AtomicBool,
+    /// Notified when the current process responds to a heartbeat.
+    has_responded: Notify,
     totals: Mutex<Totals>,
 }
 
@@ -86,8 +96,8 @@ impl DataPlane {
     /// Creates the handle. The processes have their sockets in `directory`. Nothing runs until [`DataPlane::connect`].
     pub fn new(directory: PathBuf, channels: Channels) -> Self {
         let applied = watch::Sender::new(channels.routes.borrow().clone().unwrap_or_default());
-        let (processes, unavailable_ports, totals) = Default::default();
-        DataPlane { directory, channels, processes, applied, unavailable_ports, totals }
+        let (processes, unavailable_ports, is_unresponsive, has_responded, totals) = Default::default();
+        DataPlane { directory, channels, processes, applied, unavailable_ports, is_unresponsive, has_responded, totals }
     }
 
     /// Withdraws a local container that this node has reported as stopping. Returns the number of requests and
@@ -137,6 +147,28 @@ impl DataPlane {
     /// Returns the published ports that cannot be opened on this node, with the reason.
     pub fn unavailable_ports(&self) -> watch::Receiver<UnavailablePorts> {
         self.unavailable_ports.subscribe()
+    }
+
+    /// Returns a transaction that records the data plane's faults in the node status, or `None` if that is up to date.
+    /// [`DataPlane::monitor`] must be running.
+    pub fn status_report(&self, view: &View, node: NodeId) -> Option<Transaction> {
+        status::report(view, node, &self.unavailable_ports.borrow(), self.is_unresponsive.load(Relaxed))
+    }
+
+    /// Tracks whether the current process responds, and calls `on_change` when a fault begins or ends.
+    pub async fn monitor(&self, on_change: impl Fn()) {
+        let mut ports = self.unavailable_ports();
+        let responds = async || timeout(HEARTBEAT_TIMEOUT, self.has_responded.notified()).await.is_ok();
+        loop {
+            tokio::select! {
+                _ = ports.changed() => on_change(),
+                is_unresponsive = async { !responds().await && !responds().await } => {
+                    if self.is_unresponsive.swap(is_unresponsive, Relaxed) != is_unresponsive {
+                        on_change();
+                    }
+                }
+            }
+        }
     }
 
     /// Returns the number of replaced processes that still have connections.

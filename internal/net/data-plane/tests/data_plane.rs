@@ -15,6 +15,7 @@ use jaco_data_plane::{
     Channels, DashboardConnection, DataPlane, Log, LogRecord, LogSender, Settings, SocketName, Sockets, Startup,
 };
 use jaco_ingress::{AccessLogTarget, Backend, Endpoint, PortRule, RouteRule, Table, VersionedTable};
+use jaco_state::Store;
 use jaco_testkit::eventually;
 use jaco_types::{DeploymentName, Protocol, ServiceName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -275,6 +276,28 @@ async fn a_process_that_exits_is_replaced_and_no_connection_is_refused() {
     drop(host.connect_to_port().await);
     assert_eq!(host.running(), [false, true]);
     eventually("the counters continue", async || requests().await == 2).await;
+}
+
+#[tokio::test]
+async fn the_data_plane_is_unresponsive_until_it_responds_to_a_heartbeat_again() {
+    let host = Host::new().await;
+    let Daemon { data_plane, mut task, tables: _tables, .. } = host.start_daemon("1").await;
+    let (monitored, (changed, mut changes)) = (Arc::clone(&data_plane), mpsc::unbounded_channel());
+    task.shutdown().await;
+    task.spawn(async move { monitored.monitor(|| _ = changed.send(())).await });
+    let view = jaco_testkit::cluster_store(&["a"]).view();
+    let has_fault = || data_plane.status_report(&view, jaco_types::NodeId(1)).is_some();
+    tokio::time::pause();
+    let start = tokio::time::Instant::now();
+    changes.recv().await;
+    assert_eq!((start.elapsed().as_secs(), has_fault()), (4, true));
+    tokio::time::resume();
+    let startup = host.startup("1");
+    let session = data_plane.connect(&startup).await.unwrap();
+    tokio::select! {
+        error = data_plane.run(session, &startup) => panic!("{error}"),
+        changed = tokio::time::timeout(LONG, changes.recv()) => assert!(changed.is_ok() && !has_fault()),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -58,7 +58,7 @@ pub use failure_line::{FailureLine, failure_line};
 pub use limits::Limits;
 pub use listen::{HttpListener, Scheme, bind_http};
 pub use options::Options;
-pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
+pub use ports::{PortKeeper, PortSocket};
 pub use routes::{
     Backend, Decryptor, Endpoint, H2C_LABEL, PortRule, RouteFeed, RouteMatch, RouteRule, Router, Table, TableSecrets,
     UpstreamProtocol, VersionedTable, render,

@@ -29,12 +29,10 @@ mod port;
 mod tcp;
 mod threads;
 mod udp;
-mod unavailable;
 
 pub(crate) use inherited::NoKeeper;
 pub use inherited::{PortKeeper, PortSocket};
 pub(crate) use threads::RelayThreads;
-pub use unavailable::unavailable_ports_report;
 
 /// Interval between attempts to open unavailable ports.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -160,7 +160,8 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
     }
     let what = format!("{host} is impaired ({})", reasons.join("; "));
     let advice = format!("run `jaco doctor` on {host}, and `jaco node status {host}`");
-    let is_critical = !status.conditions().can_serve() || status.details.contains_key(ISOLATION_DETAIL);
+    let is_critical = !status.conditions().can_serve()
+        || [ISOLATION_DETAIL, jaco_types::DATA_PLANE_DETAIL].iter().any(|key| status.details.contains_key(*key));
     Some(Problem { is_critical, ..Problem::new(Kind::NodeImpaired, host, &what, &advice) })
 }
 

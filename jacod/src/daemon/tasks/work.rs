@@ -7,7 +7,6 @@ use std::time::Duration;
 use jaco_certificates::{Issuer, Staging};
 use jaco_controlplane::{LeaderLoops, spawn_reboot_loop, spawn_upgrade_loop};
 use jaco_failover::Hook;
-use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
@@ -41,7 +40,7 @@ pub(in crate::daemon) fn start(parts: &Parts) {
     parts.control_plane.scheduling.spawn(supervisor, scheduler);
     spawn_runtime(parts);
     spawn_routes(parts);
-    spawn_unavailable_ports(parts);
+    spawn_data_plane_faults(parts);
     spawn_revocation_times(parts);
     allocator::spawn(supervisor);
     if let Some(cluster) = &parts.cluster {
@@ -101,26 +100,21 @@ fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
     });
 }
 
-fn spawn_unavailable_ports(Parts { base, frontend, .. }: &Parts) {
+fn spawn_data_plane_faults(Parts { base, frontend, .. }: &Parts) {
     let replicated_store = base.replicated_store.clone();
-    let conditions = frontend.data_plane.unavailable_ports();
-    let changes = conditions.clone();
+    let data_plane = Arc::clone(&frontend.data_plane);
+    let monitored = Arc::clone(&data_plane);
     let pass = move |_context| {
         let replicated_store = replicated_store.clone();
-        let transaction =
-            unavailable_ports_report(&replicated_store.view(), replicated_store.node_id(), &conditions.borrow());
+        let transaction = data_plane.status_report(&replicated_store.view(), replicated_store.node_id());
         async move {
             let Some(transaction) = transaction else { return Ok(()) };
             commit(&replicated_store, transaction).await.map(drop)
         }
     };
     base.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_RETRY_INTERVAL), pass, move |wake| {
-        let mut changes = changes.clone();
-        async move {
-            while changes.changed().await.is_ok() {
-                wake.notify();
-            }
-        }
+        let data_plane = Arc::clone(&monitored);
+        async move { data_plane.monitor(|| wake.notify()).await }
     });
 }
 

@@ -41,7 +41,8 @@ struct Scene<'a> {
     addresses: [IpAddr; 2],
 }
 
-/// An IPv4 and an IPv6 address survive planned moves, a lost quorum, a partition, a killed daemon and a power failure.
+/// An IPv4 and an IPv6 address survive planned moves, a lost quorum, a partition, a hung data plane, a killed daemon
+/// and a power failure.
 pub(crate) fn floating_ips_stay_on_one_healthy_node(rig: &mut Rig) -> anyhow::Result<()> {
     let hosts = &rig.lab().hosts()[..CLIENT];
     let ipv6 = |host: &Host| format!("fd00::{}/64 dev eth0", host.number());
@@ -80,6 +81,7 @@ fn run(rig: &Rig) -> anyhow::Result<()> {
     let _server = scene.manage_dns().context("adding a DNS name")?;
     scene.lose_quorum(1).context("a lost quorum")?;
     scene.partition(2).context("a partition")?;
+    scene.hang_data_plane(1).context("a hung data plane")?;
     scene.kill_daemon(3).context("a killed daemon")?;
     scene.cut_power_of_leader().context("a power failure")
 }
@@ -183,6 +185,16 @@ impl Scene<'_> {
         network.plug_in(host)?;
         self.wait_for_failover("partition healed", holder)?;
         self.cluster.wait_ready(&NODES)
+    }
+
+    fn hang_data_plane(&self, holder: usize) -> anyhow::Result<()> {
+        let host = self.cluster.host(holder);
+        self.move_to(holder)?;
+        shell(host, "pkill -STOP -x jaco-data-plane")?;
+        self.wait_for_failover("data plane hung", holder)?;
+        let problems = host.jaco_json(&["status"])?["problems"].to_string();
+        ensure!(problems.contains("data_plane"), "{problems}");
+        shell(host, "pkill -CONT -x jaco-data-plane").map(drop)
     }
 
     fn kill_daemon(&self, holder: usize) -> anyhow::Result<()> {

@@ -93,6 +93,15 @@ fn a_drain_or_a_broken_mesh_starts_a_planned_move_but_only_to_a_healthy_node() {
 }
 
 #[test]
+fn a_node_whose_data_plane_is_not_responding_receives_no_traffic() {
+    let store = cluster(2, &[2, 3]);
+    set_status(&store, 2, |status| _ = status.details.insert(DATA_PLANE_DETAIL.into(), String::new()));
+    assert!(!accepts_traffic(&store.view(), NodeId(2)));
+    assert_eq!(decide(&store, &sessions([0, 0])), (3, Some(2)));
+    assert_eq!(store.view().audit().last().unwrap().payload["reason"], "unhealthy");
+}
+
+#[test]
 fn a_node_that_was_recently_unreachable_is_chosen_last() {
     let store = cluster(2, &[1, 2, 3]);
     set_status(&store, 1, |status| status.short_silences = ShortOutages::default().incremented(store.view().now_ms()));

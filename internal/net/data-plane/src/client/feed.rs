@@ -88,6 +88,9 @@ impl DataPlane {
             loop {
                 let heartbeat = Request::Heartbeat { log_level: (self.channels.log_level)() };
                 process.kill_if_hung(self.sample(process, heartbeat)).await?;
+                if role == Role::Current {
+                    self.has_responded.notify_one();
+                }
                 tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             }
         };

@@ -142,6 +142,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_process_is_killed_only_if_it_does_not_respond_in_time() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let process = Process::new(Path::new("/"), 1, child.id());
+        let after = |seconds: u32| async move {
+            tokio::time::sleep(Duration::from_secs(seconds.into())).await;
+            Ok(())
+        };
+        process.kill_if_hung(after(HANG_SECONDS - 1)).await.unwrap();
+        assert_eq!(child.try_wait().unwrap(), None);
+        process.kill_if_hung(after(HANG_SECONDS + 1)).await.unwrap_err();
+        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()), Some(9));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_process_has_exited_only_if_its_socket_is_closed() {
         let dir = tempfile::tempdir().unwrap();
         let process = Process::new(dir.path(), 1, 0);
