@@ -46,6 +46,7 @@ impl Host for LocalHost {
                 Ok(Presence::Absent) => Ok(Link::Available),
                 Ok(Presence::Assigned) => Ok(Link::Assigned),
                 Ok(Presence::Static) => Ok(Link::Static),
+                Ok(Presence::Reserved) => Ok(Link::Reserved),
                 Err(error) if error.kind() == io::ErrorKind::NetworkDown => Ok(Link::Missing),
                 Err(error) => Err(error),
             }

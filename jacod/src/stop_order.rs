@@ -38,7 +38,6 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
     &[
         ALERTS,
-        FAILOVER,
         BACKUPS,
         SANDBOXES,
         DEMAND,
@@ -68,6 +67,8 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     // container removals wait for the last log lines.
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,
+    // The leader leaves a floating IP on this node as long as it sends heartbeats, so it must be renewed until then.
+    &[FAILOVER],
     // All other tasks need the connections between nodes and the store.
     &[UNUSED_CONNECTIONS, SESSION, NODE_PORT, STORE],
 ];

@@ -33,6 +33,10 @@ pub(crate) enum FailoverError {
          list` shows as a candidate"
     )]
     CannotMove { address: IpAddr, target: String },
+    #[error("cannot move {0}: no other candidate is ready; see `jaco floating-ip list` and `jaco node list`")]
+    NoOtherCandidate(IpAddr),
+    #[error("node {0:?} not found; `jaco node list` shows the nodes")]
+    NoSuchNode(String),
     /// A name, an endpoint, a credential or a TTL is malformed.
     #[error("{0}")]
     InvalidDnsSetting(String),
@@ -65,9 +69,11 @@ impl From<FailoverError> for UserError {
             FailoverError::AddressInUse { .. } | FailoverError::AddressExists(_) => with_code(ErrorCode::NameConflict),
             FailoverError::NoSuchAddress(_) => with_code(ErrorCode::FloatingIpNotFound),
             FailoverError::NoSuchZone(_) | FailoverError::NoSuchName(_) => with_code(ErrorCode::DnsNameNotFound),
-            FailoverError::CannotMove { .. } | FailoverError::ZoneInUse { .. } | FailoverError::NoHealthyNode => {
-                with_code(ErrorCode::Conflict)
-            }
+            FailoverError::NoSuchNode(hostname) => with_code(ErrorCode::NodeNotFound).with("hostname", hostname),
+            FailoverError::CannotMove { .. }
+            | FailoverError::NoOtherCandidate(_)
+            | FailoverError::ZoneInUse { .. }
+            | FailoverError::NoHealthyNode => with_code(ErrorCode::Conflict),
             FailoverError::Encryption(cause) => UserError::internal(text, cause),
             FailoverError::Interfaces(cause) => UserError::internal(text, cause),
         }

@@ -22,6 +22,8 @@ pub enum Link {
     NotServed,
     /// The host's own network configuration has the address, so the daemon cannot release it.
     Static,
+    /// The address is the network or broadcast address of a subnet.
+    Reserved,
     /// The address can be assigned.
     Available,
     /// [`Host::assign`] has added the address.
@@ -36,6 +38,7 @@ impl Link {
             // The provider delivers the traffic to only one of the nodes.
             Link::Static if !ip.hook.is_empty() => return None,
             Link::Static => "the node's own network configuration has this address",
+            Link::Reserved => "it is the network or broadcast address of the node's subnet",
             Link::NotServed => {
                 "the node's ingress does not listen on this address; check `http_addr`, `https_addr` and `ipv6` in \
                  jacod.yaml"

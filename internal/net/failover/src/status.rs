@@ -51,7 +51,7 @@ pub(crate) fn floating_ip(view: &View, ip: &FloatingIp) -> v1::FloatingIp {
         hook: ip.hook.clone(),
         state: state.to_owned(),
         hostname: holder.as_ref().and_then(hostname).unwrap_or_default(),
-        candidates: ip.candidates.iter().filter_map(hostname).collect(),
+        candidates: ip.candidates.iter().copied().filter(is_responsive).filter_map(|node| hostname(&node)).collect(),
         failure: ip.failure.clone().unwrap_or_default(),
     }
 }

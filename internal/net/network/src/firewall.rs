@@ -1,7 +1,7 @@
 //! Keeps the nftables table `inet jaco` in its desired state, and detects when another process modifies it.
 
 pub(crate) mod accept_rules;
-mod conntrack;
+pub(crate) mod conntrack;
 pub(crate) mod container;
 mod encode;
 mod expressions;

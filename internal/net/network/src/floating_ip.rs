@@ -16,7 +16,7 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{LinkAddr, SockaddrStorage};
 
 use self::neighbors::{Mac, Neighbors};
-use crate::firewall::SynFilter;
+use crate::firewall::{SynFilter, conntrack};
 use crate::interfaces::INTERFACE_PREFIX;
 use crate::netlink::Socket;
 pub use crate::netlink::links::FLOATING_IP_LABEL;
@@ -31,6 +31,8 @@ pub enum Presence {
     Assigned,
     /// The host's own network configuration has it.
     Static,
+    /// It is the network or broadcast address of one of the host's subnets.
+    Reserved,
 }
 
 /// A floating IP on the interface that it belongs to, as of the time that the interface was looked up.
@@ -69,8 +71,14 @@ impl<'a> Configured<'a> {
     /// Whether another host on this interface's network may have the address.
     fn is_on_link(&self, address: IpAddr) -> bool {
         let is_bridge = [INTERFACE_PREFIX, "docker"].iter().any(|prefix| self.interface.starts_with(prefix));
-        let is_reserved = address == self.network.network() || address == self.network.broadcast();
-        self.network.contains(&address) && !is_reserved && !is_bridge
+        self.network.contains(&address) && !is_bridge
+    }
+
+    /// A point-to-point subnet reserves no address (RFC 3021).
+    fn reserves(&self, address: IpAddr) -> bool {
+        let network = self.network;
+        network.prefix_len() + 1 < network.max_prefix_len()
+            && [network.network(), network.broadcast()].contains(&address)
     }
 }
 
@@ -94,6 +102,7 @@ impl FloatingAddress {
         let presence = match (copies().any(is_assigned), copies().next()) {
             (true, _) => Presence::Assigned,
             (false, Some(_)) => Presence::Static,
+            (false, None) if configured.iter().any(|other| other.reserves(address)) => Presence::Reserved,
             (false, None) => Presence::Absent,
         };
         let own_macs = entries.iter().filter_map(|entry| link_of(entry)?.addr()).collect();
@@ -128,10 +137,12 @@ impl FloatingAddress {
         SynFilter::install(self.address)
     }
 
-    /// Returns whether the address has a TCP connection that this host has not closed.
+    /// Returns whether the address has a TCP connection that this host has not closed. Connections to a port with
+    /// `keep_client_address` count too, although they have no socket here.
     pub fn has_connections(&self) -> io::Result<bool> {
         let mut sockets = tcp_sockets::list()?.into_iter().filter(|socket| socket.local_ip == self.address);
-        Ok(sockets.any(|socket| matches!(socket.state, State::Established | State::SynReceived | State::Closing)))
+        let is_open = |state| matches!(state, State::Established | State::SynReceived | State::Closing);
+        Ok(sockets.any(|socket| is_open(socket.state)) || conntrack::has_forwarded_connections(self.address)?)
     }
 
     fn index(&self) -> u32 {

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an announced address outlives a daemon that hangs or was killed.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The same if no other node will claim the address: with a hook, or in a cluster of one node. It must exceed a hook's
+/// The same if no other node will claim the address: with a hook, or without another candidate. It must exceed a hook's
 /// timeout, during which the address is not renewed, and the time until systemd replaces a hung daemon.
 const LONG_LIFETIME: Duration = Duration::from_secs(120);
 
@@ -97,9 +97,13 @@ fn probes_before_claim(view: &View, ip: &FloatingIp, node: NodeId) -> Option<usi
     if ip.holder == Some(node) {
         return Some(3);
     }
-    let mut others =
-        ip.candidates.iter().filter(|other| Some(**other) != ip.holder && view.hostname(**other).is_some());
-    others.position(|candidate| *candidate == node).map(|rank| 6 + 3 * rank)
+    let mut others = candidates(view, ip).filter(|other| Some(*other) != ip.holder);
+    others.position(|candidate| candidate == node).map(|rank| 6 + 3 * rank)
+}
+
+/// A node that was removed from the cluster cannot remove itself from the record.
+fn candidates<'a>(view: &'a View, ip: &'a FloatingIp) -> impl Iterator<Item = NodeId> + 'a {
+    ip.candidates.iter().copied().filter(|node| view.get::<Node>(&node.to_string()).is_some())
 }
 
 impl Agent<'_> {
@@ -207,8 +211,8 @@ impl Agent<'_> {
     /// Every pass announces the address, because an announcement may be lost, or be overridden by a node that had the
     /// address during a partition.
     async fn hold(&self, ip: &FloatingIp, link: Link) -> Result<(), String> {
-        let host = &self.service.host;
-        let lifetime = if self.service.store.view().count::<Node>() > 1 { LIFETIME } else { LONG_LIFETIME };
+        let FloatingIps { node, host, store, .. } = self.service;
+        let lifetime = if candidates(&store.view(), ip).any(|other| other != *node) { LIFETIME } else { LONG_LIFETIME };
         host.assign(ip, lifetime).await.map_err(|error| format!("cannot add the address: {error}"))?;
         if link != Link::Assigned {
             tracing::info!(address = %ip.address, "took the floating IP");
@@ -229,7 +233,12 @@ impl Agent<'_> {
         let is_due = needs_activation || self.state.next_hook_at.is_none_or(|at| at <= Instant::now());
         let hook = hook.filter(|_| ip.holder == Some(*node) && is_due)?;
         let hostname = store.view().hostname(*node)?.to_string();
-        let outcome = hook.output(&["assign", &self.key, &hostname]).await.map(drop);
+        let arguments = ["assign", &self.key, &hostname];
+        let outcome = tokio::select! {
+            output = hook.output(&arguments) => output.map(drop),
+            // A hook that keeps retrying would take the address back from the next holder.
+            () = self.until_moved() => return None,
+        };
         let [first_repeat, repeat] = HOOK_REPEAT_DELAYS;
         let delay = match outcome {
             _ if ip.is_active => repeat,
@@ -238,6 +247,14 @@ impl Agent<'_> {
         };
         self.state.next_hook_at = Some(Instant::now() + delay);
         Some(outcome)
+    }
+
+    async fn until_moved(&self) {
+        let FloatingIps { node, store, .. } = self.service;
+        let mut watcher = store.watch(WatchFrom::Now);
+        while store.view().get::<FloatingIp>(&self.key).is_some_and(|ip| ip.holder == Some(*node)) {
+            changed(&mut watcher).await;
+        }
     }
 
     async fn release(&self, ip: &FloatingIp) {

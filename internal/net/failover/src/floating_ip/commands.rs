@@ -46,7 +46,7 @@ impl FloatingIps {
 
     /// Moves an address to the named node or, without a name, to the best other candidate.
     ///
-    /// Errors: `floating_ip_not_found`, `conflict`.
+    /// Errors: `floating_ip_not_found`, `node_not_found`, `conflict`.
     pub async fn move_to(
         &self,
         address: &str,
@@ -59,11 +59,12 @@ impl FloatingIps {
             let named = view.list::<Node>().find(|node| node.hostname.as_str().eq_ignore_ascii_case(hostname));
             let target = match named.map(|node| node.id) {
                 Some(node) if ip.holder == Some(node) => return Ok(Transaction::new(caller.identity)),
-                None if hostname.is_empty() => next_holder(view, ip, |node| accepts_traffic(view, node)),
-                named => named.filter(|node| ip.candidates.contains(node) && accepts_traffic(view, *node)),
-            };
-            let name = if hostname.is_empty() { "another node".to_owned() } else { format!("{hostname:?}") };
-            let target = target.ok_or(FailoverError::CannotMove { address, target: name })?;
+                Some(node) if ip.candidates.contains(&node) && accepts_traffic(view, node) => Ok(node),
+                Some(_) => Err(FailoverError::CannotMove { address, target: hostname.to_owned() }),
+                None if hostname.is_empty() => next_holder(view, ip, |node| accepts_traffic(view, node))
+                    .ok_or(FailoverError::NoOtherCandidate(address)),
+                None => Err(FailoverError::NoSuchNode(jaco_http_client::printable(hostname))),
+            }?;
             Ok(move_floating_ip(view, ip.moved_to(target), caller.identity, "requested"))
         };
         update_once(&*self.store, caller.request, plan).await?;
@@ -121,9 +122,13 @@ impl FloatingIps {
             let checked = hook.output(&["check", &address.to_string(), &hostname]).await;
             return checked.map(drop).map_err(FailoverError::HookFailed);
         }
-        match self.host.find_other_owner(ip, PROBE_TIMEOUT).await? {
-            Some(mac) => Err(FailoverError::AddressInUse { address, mac }),
-            None => Ok(()),
+        match self.host.find_other_owner(ip, PROBE_TIMEOUT).await {
+            Ok(Some(mac)) => Err(FailoverError::AddressInUse { address, mac }),
+            Ok(None) => Ok(()),
+            Err(error) => {
+                let reason = format!("on {hostname}, ARP or NDP fails on its interface ({error}); choose another one");
+                Err(FailoverError::UnusableAddress { address, reason })
+            }
         }
     }
 

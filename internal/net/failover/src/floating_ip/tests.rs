@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use jaco_proto::v1;
 use jaco_state::{Commit, MemoryStore, ProposeError, Transaction, View};
-use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_meta, cluster_store, eventually};
-use jaco_types::{ClusterMeta, ErrorCode, UserError};
+use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_meta, cluster_store, eventually, ready_node};
+use jaco_types::{ClusterMeta, ErrorCode, NodeState, NodeStatus, UserError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
@@ -203,10 +203,12 @@ impl Scene {
         eventually(what, async || self.record().is_some_and(|ip| holds(&ip))).await;
     }
 
-    /// Installs the hook `cloud`, which appends its arguments to `cloud.log` and fails while `cloud.fail` exists. A
-    /// child process writes it, because a file that a concurrent fork holds open for writing cannot be executed.
+    /// Installs the hook `cloud`, which appends its arguments to `cloud.log` and fails while `cloud.fail` exists. It
+    /// hangs if `cloud.NODE` exists, and writes its PID there. A child process writes the hook, because a file that a
+    /// concurrent fork holds open for writing cannot be executed.
     fn install_hook(&self) -> PathBuf {
-        let script = "#!/bin/sh\necho \"$*\" >>\"$0.log\"\n[ ! -e \"$0.fail\" ] || { echo token expired; exit 1; }\n";
+        let script = "#!/bin/sh\necho \"$*\" >>\"$0.log\"\n[ ! -e \"$0.fail\" ] || { echo token expired; exit 1; }\n\
+                      [ ! -e \"$0.$3\" ] || { echo $$ >\"$0.$3\"; exec sleep 600; }\n";
         let path = self.hooks.path().join("cloud");
         let mut shell = std::process::Command::new("sh");
         shell.args(["-ec", "printf %s \"$1\" >\"$0\"; chmod +x \"$0\""]).arg(&path).arg(script);
@@ -222,7 +224,7 @@ fn summary(result: Result<v1::FloatingIp, UserError>) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_planned_move_drains_and_releases_before_the_new_holder_announces() {
     let scene = Scene::active().await;
-    assert_eq!(scene.on(C).move_to(ADDRESS, "nobody", CALLER).await.unwrap_err().code, ErrorCode::Conflict);
+    assert_eq!(scene.on(C).move_to(ADDRESS, "nobody", CALLER).await.unwrap_err().code, ErrorCode::NodeNotFound);
     assert_eq!(summary(scene.on(C).move_to(ADDRESS, "a", CALLER).await), "active on a");
     let start = Instant::now();
     assert_eq!(summary(scene.on(C).move_to(ADDRESS, "b", CALLER).await), "active on b");
@@ -282,6 +284,25 @@ async fn a_node_is_not_a_candidate_while_its_link_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_only_candidate_keeps_the_address_while_its_daemon_hangs() {
+    let scene = Scene::active().await;
+    scene.lan().broken_links.extend([(B, Link::Missing), (C, Link::Missing)]);
+    scene.ends_with(&[A], &[]).await;
+    scene.agents[&A].abort();
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(scene.lan().owners(), [A]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_and_failed_nodes_are_not_listed_as_candidates() {
+    let scene = Scene::active().await;
+    let down = NodeStatus { state: NodeState::Down, ..ready_node(2, "b").status };
+    scene.store.write(|all| _ = all.put(down).delete::<NodeStatus>(C.to_string())).unwrap();
+    assert_eq!(crate::status(&scene.store.view()).floating_ips[0].candidates, ["a"]);
+    assert!(scene.on(A).move_to(ADDRESS, "", CALLER).await.unwrap_err().message.contains("no other candidate"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_removed_address_is_released_and_can_be_added_again() {
     let scene = Scene::active().await;
     scene.on(B).remove(ADDRESS, CALLER).await.unwrap();
@@ -328,7 +349,12 @@ async fn a_rejected_address_changes_nothing() {
     ] {
         scene.rejects(request, ErrorCode::ValidationFailed, text).await;
     }
-    for (link, text) in [(Link::Missing, "named eth9"), (Link::NotServed, "listen"), (Link::Static, "own network")] {
+    for (link, text) in [
+        (Link::Missing, "named eth9"),
+        (Link::NotServed, "listen"),
+        (Link::Static, "own network"),
+        (Link::Reserved, "broadcast"),
+    ] {
         scene.lan().broken_links.insert(A, link);
         scene.rejects([ADDRESS, "eth9", ""], ErrorCode::ValidationFailed, text).await;
     }
@@ -378,4 +404,19 @@ async fn a_node_whose_hook_keeps_failing_stops_being_a_candidate() {
 
     std::fs::remove_file(hook.with_extension("fail")).unwrap();
     assert_eq!(summary(scene.on(A).move_to(ADDRESS, "c", CALLER).await), "active on c");
+}
+
+#[tokio::test]
+async fn the_hook_of_a_former_holder_is_killed() {
+    let scene = Scene::new();
+    let pid_file = scene.install_hook().with_extension("b");
+    scene.activate("cloud").await;
+    std::fs::write(&pid_file, "").unwrap();
+    scene.put(scene.record().unwrap().failed_over_to(B));
+    let pid = || std::fs::read_to_string(&pid_file).unwrap().trim().to_owned();
+    eventually("the hook runs", async || !pid().is_empty()).await;
+    let start = Instant::now();
+    scene.put(scene.record().unwrap().failed_over_to(C));
+    eventually("the hook is gone", async || std::fs::read_link(format!("/proc/{}/exe", pid())).is_err()).await;
+    assert!(start.elapsed() < crate::hook::PROVIDER_TIMEOUT / 2);
 }

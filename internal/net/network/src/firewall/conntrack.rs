@@ -1,10 +1,11 @@
-//! Deletes conntrack entries that forward a flow to the wrong container.
+//! Reads conntrack entries, and deletes those that forward a flow to the wrong container.
 //!
 //! A flow keeps its first NAT mapping as long as its client keeps sending. Only UDP flows are deleted: a TCP handshake
 //! could complete between the listing and the deletion, and the connection would then hang or be reset.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddrV4};
+use std::ops::RangeInclusive;
 
 use jaco_types::Protocol;
 
@@ -27,8 +28,13 @@ const DESTINATION: u16 = 2;
 const PROTOCOL: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
+const PROTOCOL_INFO: u16 = 4;
+const TCP_INFO: u16 = 1;
+const TCP_STATE: u16 = 1;
+/// From `TCP_CONNTRACK_SYN_SENT` to `TCP_CONNTRACK_CLOSE_WAIT`, in which at most one side has closed the connection.
+const OPEN_TCP_STATES: RangeInclusive<u8> = 1..=5;
 
-/// A UDP flow that the kernel tracks.
+/// A flow that the kernel tracks.
 pub(super) struct Flow {
     /// Its destination before and after NAT.
     pub(super) original_dst: SocketAddrV4,
@@ -36,13 +42,13 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    fn read(flow: Received<'_>) -> Option<Self> {
+    fn read(flow: Received<'_>, protocol: Protocol) -> Option<Self> {
         let endpoint = |direction, address, port| {
             let port = u16::from_be_bytes(flow.get(direction).get(TRANSPORT).get(port).array()?);
             Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
         };
         let [number] = flow.get(ORIGINAL).get(TRANSPORT).get(PROTOCOL).array()?;
-        if number != protocol_number(Protocol::Udp) {
+        if number != protocol_number(protocol) {
             return None;
         }
         Some(Flow {
@@ -60,6 +66,17 @@ fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
 pub(super) fn count(socket: &Socket) -> Option<u32> {
     let responses = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
     Received(responses.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
+}
+
+/// Returns whether the kernel forwards an open TCP connection from this address to another one.
+pub(crate) fn has_forwarded_connections(address: IpAddr) -> io::Result<bool> {
+    let is_forwarded = |flow: Flow| address == *flow.original_dst.ip() && address != *flow.translated_dst.ip();
+    let is_open = |[state]: [u8; 1]| OPEN_TCP_STATES.contains(&state);
+    let flows = Socket::netfilter()?.call(&request(GET, DUMP, Vec::new()))?;
+    Ok(flows.iter().map(|body| Received(body).after(HEADER)).any(|flow| {
+        Flow::read(flow, Protocol::Tcp).is_some_and(is_forwarded)
+            && flow.get(PROTOCOL_INFO).get(TCP_INFO).get(TCP_STATE).array().is_some_and(is_open)
+    }))
 }
 
 /// Makes the conntrack entry of an unanswered SYN expire after one second, in the calling thread's namespace. TCP waits
@@ -80,7 +97,7 @@ pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) ->
     }
     for body in socket.call(&request(GET, DUMP, Vec::new()))? {
         let flow = Received(&body).after(HEADER);
-        if Flow::read(flow).is_some_and(|flow| is_stale(&flow)) {
+        if Flow::read(flow, Protocol::Udp).is_some_and(|flow| is_stale(&flow)) {
             let copy = |(kind, part): (u16, Received<'_>)| {
                 nested(kind, part.attributes().map(|(kind, value)| bytes(kind, value.0)))
             };

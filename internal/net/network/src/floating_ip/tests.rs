@@ -63,7 +63,8 @@ fn only_a_running_interface_in_the_subnet_is_found_and_a_static_address_is_never
     let presence = |address: &str, interface: &str| {
         host.inside(|| FloatingAddress::find(address.parse().unwrap(), interface).unwrap().map(|found| found.presence))
     };
-    assert_eq!([presence("198.51.100.1", ""), presence("192.0.2.255", ""), presence("192.0.2.9", "eth1")], [None; 3]);
+    assert_eq!([presence("198.51.100.1", ""), presence("192.0.2.9", "eth1")], [None; 2]);
+    assert_eq!([presence("192.0.2.0", ""), presence("192.0.2.255", "eth0")], [Some(Presence::Reserved); 2]);
     assert_eq!(presence("198.51.100.1", "eth0"), Some(Presence::Absent));
     host.inside(|| find([192, 0, 2, 1].into()).release()).unwrap();
     assert_eq!(presence("192.0.2.1", ""), Some(Presence::Static));
@@ -97,4 +98,20 @@ fn new_connections_wait_while_they_are_held_and_open_ones_are_counted() {
         let _open = connect(LONG).unwrap();
         listener.accept().unwrap();
     }
+}
+
+#[test]
+fn a_connection_that_the_kernel_forwards_is_counted_until_both_sides_close_it() {
+    let Some([holder, client]) = hosts("a_connection_that_the_kernel_forwards") else { return };
+    let (address, listener) =
+        (IpAddr::from([192, 0, 2, 100]), holder.inside(|| TcpListener::bind("0.0.0.0:80").unwrap()));
+    let floating = holder.inside(|| find(address));
+    holder.inside(|| floating.assign(LONG)).unwrap();
+    holder.shell("nft 'table ip t { chain c { type nat hook prerouting priority 0; dnat to 192.0.2.1; }; }'");
+    let open = client.inside(|| TcpStream::connect((address, 80))).unwrap();
+    let accepted = listener.accept().unwrap();
+    assert!(holder.inside(|| floating.has_connections().unwrap()));
+    drop((accepted, open));
+    holder.shell("timeout 20 sh -c 'while ss -Htn | grep .; do sleep 0.05; done'");
+    assert!(!holder.inside(|| floating.has_connections().unwrap()));
 }

@@ -148,7 +148,9 @@ fn floating_ip_message(kind: u16, flags: u16, index: u32, name: &str, ip: IpAddr
 
 /// Returns whether a netlink message reports a floating IP, whose lifetime is renewed every second.
 pub(crate) fn is_floating_ip_event(kind: u16, body: Received<'_>) -> bool {
-    kind == libc::RTM_NEWADDR && body.after(ADDRESS_HEADER).get(libc::IFA_LABEL).text().ends_with(FLOATING_IP_LABEL)
+    let has_label = || body.after(ADDRESS_HEADER).get(libc::IFA_LABEL).text().ends_with(FLOATING_IP_LABEL);
+    // IPv6 addresses have no labels.
+    kind == libc::RTM_NEWADDR && (body.0.starts_with(&[libc::AF_INET6 as u8, 128]) || has_label())
 }
 
 /// Returns the name of the interface that a netlink message reports as down.
