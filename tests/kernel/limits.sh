@@ -1,23 +1,9 @@
 # shellcheck shell=bash
-# Runs inside the node of tests/kernel/node. The arguments are the cases; the first failure ends the run.
-mkdir /test/limits && cd /test/limits || exit
-# shellcheck source=tests/projects/common.sh
-. /test/common.sh
-set -E
-# The emulator is about ten times slower than its host.
-soon_timeout=240
+# The cases of guest.sh about resource limits on cgroup v2.
 
-set_up() {
+deploy_limits() {
     local service='image: "jaco.test/busybox:1", pull_policy: never, init: true'
     prints cgroup2fs stat --file-system --format %T /sys/fs/cgroup
-    ip link add eth0 up type veth peer name gateway
-    ip link set gateway up
-    ip address add 10.97.0.1/24 dev eth0
-    ip route add default via 10.97.0.254
-    tar -C /test/image -c . | docker import - jaco.test/busybox:1
-    /test/activate /usr/local/lib
-    systemctl start jaco
-    jaco cluster init >/dev/null 2>&1
     cat >compose.yml <<END
 services:
   small: {$service, command: [sleep, 1d], mem_limit: 32m, pids_limit: 24}
@@ -66,21 +52,3 @@ a_sandbox_at_its_limits_harms_no_other() {
     prints fine jaco sandbox exec "$quiet" echo fine
     soon prints fine jaco sandbox exec "$greedy" echo fine
 }
-
-finish() {
-    if (($? != 0)); then
-        journalctl --lines 40 --no-pager | cut -c 1-300
-        echo "test ${case:-setup} ... FAILED"
-    fi
-    # Setting a terminal's attributes waits until its output is sent, which the power-off would not.
-    stty -F /dev/ttyS0 sane
-}
-
-trap finish EXIT
-set_up
-echo "cgroup_v2: ready after $SECONDS s, on Linux $(uname -r)"
-for case in "$@"; do
-    started=$SECONDS
-    "${case#*::}"
-    echo "test $case ... ok ($((SECONDS - started)) s)"
-done
