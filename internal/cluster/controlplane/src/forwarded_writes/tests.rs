@@ -509,7 +509,7 @@ fn a_node_changes_only_its_own_part_of_a_floating_ip() {
 }
 
 #[test]
-fn a_node_reports_only_its_own_reboot() {
+fn a_reboot_needs_a_privileged_admin_and_a_node_reports_only_its_own() {
     use jaco_types::{Reboot, RebootStep};
     let scene = scene();
     let hostname = |node| scene.store.view().hostname(node).unwrap().clone();
@@ -527,6 +527,11 @@ fn a_node_reports_only_its_own_reboot() {
     };
     let may_write = |reboot: Reboot| authorized(&scene, "system", |t| done(t.put(reboot))).is_ok();
     assert!(!may_write(reboot(FROM, OTHER)));
+    let root = Token { allows_privileged: true, ..token("root", Role::Admin, None) };
+    scene.store.write(|t| done(t.put(root))).unwrap();
+    let request = |actor| authorized(&scene, actor, |t| done(t.put(reboot(FROM, OTHER))));
+    assert!(request("ops").unwrap_err().contains("privileged"));
+    request("root").unwrap();
     for (stored, is_own) in [(reboot(FROM, OTHER), true), (reboot(OTHER, FROM), false)] {
         scene.store.write(|t| done(t.put(stored.clone()))).unwrap();
         assert_eq!(may_write(Reboot { step: RebootStep::Recovering, ..stored.clone() }), is_own);

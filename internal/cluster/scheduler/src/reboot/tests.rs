@@ -283,3 +283,23 @@ fn the_drain_outlasts_a_new_boot_id_until_the_node_sends_heartbeats() {
     rig.set_state(3, NodeState::Joining);
     assert_eq!((rig.run(1), rig.is_drained(3)), (Recovering, false));
 }
+
+#[test]
+fn a_reboot_waits_for_a_job_beyond_the_drain_timeout() {
+    let mut rig = Rig::new();
+    let on_c = replica_desired(
+        &deployed(deployment_spec("night", [("sum", service("sum:1", 1))])).revision,
+        "sum",
+        0,
+        &ready_node(3, "c").node,
+    );
+    let run = ReplicaDesired { role: jaco_types::ReplicaRole::Run, ..on_c };
+    rig.write(|transaction| _ = transaction.put(run.clone()));
+    rig.start(&request(&["c"])).unwrap();
+    assert_eq!(rig.check(), Draining);
+    let drain = rig.cluster.view().get::<NodeOperation>(&NodeId(3).to_string()).unwrap().clone();
+    rig.write(|transaction| _ = transaction.put(NodeOperation { timed_out: true, ..drain }));
+    assert_eq!((rig.run(600), rig.awaited()), (Draining, "job night/sum to finish".into()));
+    rig.write(|transaction| _ = transaction.delete::<ReplicaDesired>(run.id.as_str()));
+    assert_eq!(rig.run(2), Rebooting);
+}

@@ -211,6 +211,14 @@ async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
     );
 }
 
+async fn log_in(leader: &Leader, knot: &Knot) {
+    let cluster = ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..jaco_testkit::cluster_meta() };
+    leader.store.commit(Transaction::new("local").put(cluster).clone()).unwrap();
+    let [zone, provider, endpoint, secret] = [NAME, "rfc2136", &knot.address.to_string(), Knot::KEY].map(str::to_owned);
+    let login = DnsLoginRequest { zone, provider, endpoint, secret, request_id: None };
+    leader.dns().login(&login, Caller { identity: "local", request: None }).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_wildcard_is_issued_with_the_credentials_of_its_zone() {
     if !has_executables(&["/usr/bin/pebble"]) {
@@ -218,11 +226,7 @@ async fn a_wildcard_is_issued_with_the_credentials_of_its_zone() {
     }
     let Some(knot) = Knot::start("_acme-challenge TXT foreign").await else { return };
     let mut leader = Leader::new();
-    let cluster = ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..jaco_testkit::cluster_meta() };
-    leader.store.commit(Transaction::new("local").put(cluster).clone()).unwrap();
-    let [zone, provider, endpoint, secret] = [NAME, "rfc2136", &knot.address.to_string(), Knot::KEY].map(str::to_owned);
-    let login = DnsLoginRequest { zone, provider, endpoint, secret, request_id: None };
-    leader.dns().login(&login, Caller { identity: "local", request: None }).await.unwrap();
+    log_in(&leader, &knot).await;
     let pebble = Pebble::with_resolver(INSTALLED, &leader, json!({}), Some(knot.address)).await;
     leader.lead(&pebble.directory, |_| {}).await;
     leader.route(WILDCARD, Auto);
@@ -234,13 +238,20 @@ async fn a_wildcard_is_issued_with_the_credentials_of_its_zone() {
 #[tokio::test]
 async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
     let Some(bin_dir) = newest_pebble("a_wildcard_is_issued_with_the_one_record_that_the_status_names") else { return };
-    let (leader, pebble) = start(bin_dir, json!({})).await;
-    leader.route(WILDCARD, Auto);
-    let message = leader.result("dns_setup").await;
-    let (host, value) = message.split('`').nth(1).and_then(|record| record.split_once(" TXT ")).expect(&message);
-    post(&pebble.dns_management, "set-txt", json!({"host": host, "value": value.trim_matches('"')})).await;
-    leader.change(Change::Retry(domain(WILDCARD))).await.unwrap();
-    leader.issued(WILDCARD, "").await;
+    for has_credentials in [false, true] {
+        let (leader, pebble) = start(bin_dir, json!({})).await;
+        leader.route(WILDCARD, Auto);
+        let message = leader.result("dns_setup").await;
+        let (host, value) = message.split('`').nth(1).and_then(|record| record.split_once(" TXT ")).expect(&message);
+        post(&pebble.dns_management, "set-txt", json!({"host": host, "value": value.trim_matches('"')})).await;
+        // Credentials for a DNS server that has stopped must not keep this record from being used.
+        if has_credentials {
+            let Some(knot) = Knot::start("").await else { return };
+            log_in(&leader, &knot).await;
+        }
+        leader.change(Change::Retry(domain(WILDCARD))).await.unwrap();
+        leader.issued(WILDCARD, "").await;
+    }
 }
 
 #[tokio::test]
