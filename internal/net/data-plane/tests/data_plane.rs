@@ -17,7 +17,7 @@ use jaco_data_plane::{
 use jaco_ingress::{AccessLogTarget, Backend, Endpoint, PortRule, RouteRule, Table, VersionedTable};
 use jaco_state::Store;
 use jaco_testkit::eventually;
-use jaco_types::{DeploymentName, Protocol, ServiceName};
+use jaco_types::{ClusterMeta, DeploymentName, NodeId, Protocol, ServiceName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -285,8 +285,10 @@ async fn the_data_plane_is_unresponsive_until_it_responds_to_a_heartbeat_again()
     let (monitored, (changed, mut changes)) = (Arc::clone(&data_plane), mpsc::unbounded_channel());
     task.shutdown().await;
     task.spawn(async move { monitored.monitor(|| _ = changed.send(())).await });
-    let view = jaco_testkit::cluster_store(&["a"]).view();
-    let has_fault = || data_plane.status_report(&view, jaco_types::NodeId(1)).is_some();
+    let store = jaco_testkit::cluster_store(&["a"]);
+    let cluster = ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..jaco_testkit::cluster_meta() };
+    store.write(|transaction| _ = transaction.put(cluster)).unwrap();
+    let has_fault = || data_plane.status_report(&store.view(), NodeId(1)).is_some();
     tokio::time::pause();
     let start = tokio::time::Instant::now();
     changes.recv().await;

@@ -2,7 +2,7 @@
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, DATA_PLANE_DETAIL, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, format_unavailable_ports,
+    Actor, ClusterMeta, DATA_PLANE_DETAIL, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, format_unavailable_ports,
 };
 
 const UNRESPONSIVE: &str = "it is not responding, so the ingress, published ports and container DNS are down";
@@ -18,6 +18,8 @@ pub(super) fn report(
     let key = node.to_string();
     let before = view.get::<NodeStatus>(&key)?;
     let mut status = before.clone();
+    // After a rollback, an older release would never clear the detail (docs/adr/0039).
+    let is_unresponsive = is_unresponsive && view.cluster().is_some_and(ClusterMeta::has_conditions);
     let details = [
         (PORTS_DETAIL, format_unavailable_ports(ports)),
         (DATA_PLANE_DETAIL, is_unresponsive.then(|| UNRESPONSIVE.to_owned())),
@@ -39,7 +41,7 @@ pub(super) fn report(
 #[cfg(test)]
 mod tests {
     use jaco_state::Store;
-    use jaco_testkit::cluster_store;
+    use jaco_testkit::{cluster_meta, cluster_store};
     use jaco_types::Protocol;
 
     use super::*;
@@ -49,6 +51,9 @@ mod tests {
     #[test]
     fn faults_are_written_once_and_removed_when_they_end() {
         let store = cluster_store(&["node-a"]);
+        assert!(report(&store.view(), NODE, &[].into(), true).is_none(), "the feature level is too low");
+        let cluster = ClusterMeta { feature_level: ClusterMeta::FAILOVER_LEVEL, ..cluster_meta() };
+        store.write(|transaction| _ = transaction.put(cluster)).unwrap();
         let taken = [((Protocol::Tcp, 8080), "address in use".to_owned())].into();
         store.commit(report(&store.view(), NODE, &taken, true).unwrap()).unwrap();
         let details = || store.view().get::<NodeStatus>(&NODE.to_string()).unwrap().details.clone();
