@@ -69,11 +69,14 @@ impl Host for LocalHost {
                 tracing::warn!(address = %ip.address, %error, "cannot delay new connections during the move");
             }
             // A handshake that began before the filter was installed must have time to show up.
-            let mut has_connections = true;
-            while has_connections && Instant::now() < deadline {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                has_connections = on_interface(&ip, |address| address.has_connections()).await.unwrap_or(true);
-            }
+            let until_closed = async {
+                let mut has_connections = true;
+                while has_connections {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    has_connections = on_interface(&ip, |address| address.has_connections()).await.unwrap_or(true);
+                }
+            };
+            let _elapsed = tokio::time::timeout_at(deadline.into(), until_closed).await;
             on_interface(&ip, |address| address.release().map(|()| drop(filter))).await
         };
         Box::pin(async move {

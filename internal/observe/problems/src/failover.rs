@@ -2,13 +2,15 @@
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::Node;
+use jaco_types::{Node, NodeStatus};
 
 use crate::problem::{Kind, Problem};
 
 pub(crate) fn find(view: &View) -> Vec<Problem> {
     let status = jaco_failover::status(view);
-    let floating_ips = status.floating_ips.iter().filter_map(|ip| floating_ip(ip, view.count::<Node>()));
+    // An unresponsive node is not listed as a candidate, and is a problem of its own.
+    let expects_standby = view.count::<Node>() > 1 && !view.list::<NodeStatus>().any(NodeStatus::is_unresponsive);
+    let floating_ips = status.floating_ips.iter().filter_map(|ip| floating_ip(ip, expects_standby));
     floating_ips.chain(status.dns_names.iter().filter_map(dns_name)).collect()
 }
 
@@ -29,7 +31,7 @@ fn dns_name(v1::DnsName { name, state, failure, .. }: &v1::DnsName) -> Option<Pr
     Some(Problem::new(Kind::DnsRecords, name, &what, &advice))
 }
 
-fn floating_ip(ip: &v1::FloatingIp, nodes: usize) -> Option<Problem> {
+fn floating_ip(ip: &v1::FloatingIp, expects_standby: bool) -> Option<Problem> {
     let v1::FloatingIp { address, hostname, failure, .. } = ip;
     let needs = match ip.hook.as_str() {
         "" => "a running interface on the address's network".to_owned(),
@@ -44,7 +46,7 @@ fn floating_ip(ip: &v1::FloatingIp, nodes: usize) -> Option<Problem> {
         "unassigned" => "is not on any responding node".to_owned(),
         "moving" => format!("is moving to {hostname}"),
         _ if !failure.is_empty() => format!("failed on {hostname}: {failure}"),
-        _ if nodes > 1 && ip.candidates.len() < 2 => format!("cannot fail over: only {hostname} can hold it"),
+        _ if expects_standby && ip.candidates.len() < 2 => format!("cannot fail over: only {hostname} can hold it"),
         _ => return None,
     };
     Some(Problem {

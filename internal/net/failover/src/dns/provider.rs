@@ -120,15 +120,12 @@ impl<'a> Zone<'a> {
             let adds_all = rewrites || matches!(self.provider, Provider::Rfc2136(_));
             let missing = wanted.iter().filter(|address| adds_all || !listed.contains(address));
             let add = missing.copied().map(Value::Address).collect();
-            let values = |addresses: BTreeSet<IpAddr>| addresses.into_iter().map(Value::Address).collect();
-            let change = Change { name: name.as_str(), ttl, add, remove: values(&(&listed & own) - wanted) };
-            if let Err(error) = self.apply(&change).await {
+            let remove = values(&(&listed & own) - wanted);
+            if let Err(error) = self.apply(&Change { name: name.as_str(), ttl, add, remove }).await {
                 // A dynamic update is atomic.
-                if rewrites && !matches!(self.provider, Provider::Rfc2136(_)) {
-                    let rollback = Change { add: change.remove, remove: values(wanted - &listed), ..change };
-                    if let Err(ProviderError { reason, .. }) = self.apply(&rollback).await {
-                        return Err(format!("{}; some records may have changed: {reason}", error.reason).into());
-                    }
+                let needs_rollback = rewrites && !matches!(self.provider, Provider::Rfc2136(_));
+                if needs_rollback && let Err(failed) = self.restore(records, &listed).await {
+                    return Err(format!("{}; some records may have changed: {}", error.reason, failed.reason).into());
                 }
                 return Err(error);
             }
@@ -139,9 +136,21 @@ impl<'a> Zone<'a> {
         Ok(&listed - own)
     }
 
+    /// Gives the name the node addresses that it had `before`.
+    async fn restore(&self, records: &Records<'_>, before: &BTreeSet<IpAddr>) -> Result<(), ProviderError> {
+        let Records { name, ttl, own, .. } = *records;
+        let (before, now) = (before & own, &self.addresses(name).await? & own);
+        let change = Change { name: name.as_str(), ttl, add: values(&before - &now), remove: values(&now - &before) };
+        if before == now { Ok(()) } else { self.apply(&change).await }
+    }
+
     async fn run_hook(&self, name: &str, arguments: &[&str]) -> Result<String, ProviderError> {
         Ok(Hook::named(&self.dns.hooks, name).map_err(|error| error.to_string())?.output(arguments).await?)
     }
+}
+
+fn values(addresses: BTreeSet<IpAddr>) -> Vec<Value> {
+    addresses.into_iter().map(Value::Address).collect()
 }
 
 /// The desired A and AAAA records of a name.

@@ -4,7 +4,7 @@
 //! could complete between the listing and the deletion, and the connection would then hang or be reset.
 
 use std::io;
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
 use jaco_types::Protocol;
@@ -69,7 +69,7 @@ pub(super) fn count(socket: &Socket) -> Option<u32> {
 }
 
 /// Returns whether the kernel forwards an open TCP connection from this address to another one.
-pub(crate) fn has_forwarded_connections(address: IpAddr) -> io::Result<bool> {
+pub(crate) fn has_forwarded_connections(address: Ipv4Addr) -> io::Result<bool> {
     let is_forwarded = |flow: Flow| address == *flow.original_dst.ip() && address != *flow.translated_dst.ip();
     let is_open = |[state]: [u8; 1]| OPEN_TCP_STATES.contains(&state);
     let flows = Socket::netfilter()?.call(&request(GET, DUMP, Vec::new()))?;

@@ -245,6 +245,8 @@ fn floating_ip_is_critical_only_while_no_node_serves_it() {
         assert_eq!(scene.summary(), expected.replace("IP", "192.0.2.100"));
         assert!(scene.all().iter().all(|problem| problem.what.contains(text)), "{text}");
     }
+    scene.set_state("b", NodeState::Down);
+    assert!(!scene.summary().contains("floating_ip"), "a failed candidate is reported only as a node");
 }
 
 #[test]

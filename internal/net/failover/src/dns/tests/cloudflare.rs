@@ -163,7 +163,7 @@ async fn a_refused_token_or_name_changes_nothing() {
     }
     cluster.assert_is_encrypted(TOKEN);
     mock.insert(WWW, "CNAME", ZONE);
-    cluster.rejects(cluster.add(WWW, 60), ProviderFailed, "CNAME").await;
+    assert!(!cluster.rejects(cluster.add(WWW, 60), ProviderFailed, "CNAME").await.contains("may have changed"));
     cluster.rejects(cluster.add(ZONE, 30), ValidationFailed, "60 to 3600").await;
     assert_eq!(mock.api().records.len(), 1);
 }
