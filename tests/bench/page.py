@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Replaces the tables and the chart of docs/internals/performance.md with the results of one benchmark run.
+"""Replaces the tables of docs/internals/performance.md with benchmark results, and draws its chart from the tables.
 
 Usage: tests/bench/page.py --run    runs the parts that the page shows, and then updates it
-       tests/bench/page.py FILE     updates the page from the result file of such a run
+       tests/bench/page.py FILE     updates the tables for which this result file has all figures
 """
 import json
 import math
@@ -37,6 +37,7 @@ TABLES: list[tuple[list[str], list[Row]]] = [
     (COMPARISON, [
         Row("HTTP requests", "ingress, vs. nginx", "nginx", in_chart=True),
         Row("CPU time per HTTP request", "ingress, CPU time per request", "nginx", in_chart=True),
+        Row("CPU time per HTTP request", "ingress, CPU time per request", "hyper alone"),
         Row("CPU time per HTTPS request", "HTTPS, CPU time per request", "nginx", in_chart=True),
         Row("HTTPS requests", "HTTPS keep-alive", "nginx", in_chart=True),
         Row("HTTPS requests", "HTTPS keep-alive", "caddy", in_chart=True),
@@ -78,16 +79,16 @@ TABLES: list[tuple[list[str], list[Row]]] = [
         Row("Memory allocated by the leader", "50 nodes: memory of the leader with replicas"),
     ]),
 ]
-PEER_NAMES = {"haproxy": "HAProxy", "caddy": "Caddy", "wireguard-go from sid": "wireguard-go", "an offline backup": "Offline backup",
-              "restic restore": "restic"}
+PEER_NAMES = {"hyper alone": "Minimal proxy", "haproxy": "HAProxy", "caddy": "Caddy", "wireguard-go from sid": "wireguard-go",
+              "an offline backup": "Offline backup", "restic restore": "restic"}
 
 
-def find(figures: list[Figure], row: Row) -> Figure:
+def find(figures: list[Figure], row: Row) -> Figure | None:
     for figure in figures:
         has_peer = not row.peer or (figure["floor"] or {}).get("name") == row.peer
         if figure["name"] == row.name and has_peer and row.unit in ("", figure["unit"]):
             return figure
-    sys.exit(f"the result file has no figure for {row}")
+    return None
 
 
 def quantity(value: float, unit: str) -> str:
@@ -96,16 +97,11 @@ def quantity(value: float, unit: str) -> str:
     return f"{rounded:,g}" + {"/s": "/s", "requests": ""}.get(unit, f" {unit}")
 
 
-def is_level(figure: Figure) -> bool:
-    ratios = figure["ratios"]
-    return bool(ratios) and ratios["least"] <= 1 <= ratios["greatest"]
-
-
 def ratio(figure: Figure) -> str:
     ratios = figure["ratios"]
     if not ratios or ratios["count"] == 1:
         return f"{figure['ratio']:.2f} (one round)"
-    median = "level" if is_level(figure) else f"{ratios['median']:.2f}"
+    median = "level" if ratios["least"] <= 1 <= ratios["greatest"] else f"{ratios['median']:.2f}"
     return f"{median} ({ratios['least']:.2f} to {ratios['greatest']:.2f})"
 
 
@@ -117,14 +113,24 @@ def cells(row: Row, figure: Figure, columns: int) -> list[str]:
     return result
 
 
-def table(figures: list[Figure], header: list[str], rows: list[Row]) -> str:
-    lines = [f"| {' | '.join(line)} |\n" for line in [header] + [cells(row, find(figures, row), len(header)) for row in rows]]
-    return "".join([lines[0], "|---" * len(header) + "|\n"] + lines[1:])
+def table(figures: list[Figure], header: list[str], rows: list[Row], before: str) -> str:
+    """Returns the table as it was `before` if a figure is missing, so that no table mixes two runs."""
+    lines = [header]
+    for row in rows:
+        figure = find(figures, row)
+        if figure is None:
+            print(f"kept the table with {row.label!r}: the result file has no such figure", file=sys.stderr)
+            return before
+        lines.append(cells(row, figure, len(header)))
+    first, *others = [f"| {' | '.join(line)} |\n" for line in lines]
+    return "".join([first, "|---" * len(header) + "|\n", *others])
 
 
-def chart(figures: list[Figure]) -> str:
+def chart(tables: list[str]) -> str:
     """Draws by what factor JACO is better or worse than each peer, on a logarithmic axis."""
-    rows = [row for _, rows in TABLES for row in rows if row.in_chart]
+    lines = [line for text in tables for line in text.splitlines()[2:]]
+    all_rows = [row for _, rows in TABLES for row in rows]
+    rows = [(row, line.split(" | ")) for row, line in zip(all_rows, lines, strict=True) if row.in_chart]
     bottom = 40 + 24 * len(rows)
 
     def x(factor: float) -> int:
@@ -135,12 +141,12 @@ def chart(figures: list[Figure]) -> str:
     for factor, text in [(0.5, "2× worse"), (1, "equal"), (2, "2× better"), (4, "4×"), (8, "8×"), (16, "16×")]:
         parts.append(f'<path d="M{x(factor)} 28V{bottom}" stroke="{"#444" if factor == 1 else "#ddd"}"/>')
         parts.append(f'<text x="{x(factor)}" y="20" text-anchor="middle">{text}</text>')
-    for position, row in enumerate(rows):
-        figure, y = find(figures, row), 48 + 24 * position
+    for position, (row, (_, ours, _, ratios)) in enumerate(rows):
+        y = 48 + 24 * position
         # A higher rate is better. For times and sizes, a lower value is.
-        exponent = 1 if figure["unit"].endswith("/s") else -1
-        least, median, greatest = (x(figure["ratios"][key] ** exponent) for key in ("least", "median", "greatest"))
-        color = "#777" if is_level(figure) else "#0072b2" if median > x(1) else "#d55e00"
+        exponent = 1 if ours.endswith("/s") else -1
+        median, least, greatest = (x(float(value) ** exponent) for value in re.findall(r"[\d.]+", ratios.replace("level", "1")))
+        color = "#777" if "level" in ratios else "#0072b2" if median > x(1) else "#d55e00"
         parts.append(f'<text x="340" y="{y + 4}" text-anchor="end">{row.label}, vs. {PEER_NAMES.get(row.peer, row.peer)}</text>')
         parts.append(f'<path d="M{least} {y}H{greatest}" stroke="{color}" stroke-width="2"/>')
         parts.append(f'<circle cx="{median}" cy="{y}" r="4" fill="{color}"/>')
@@ -151,9 +157,11 @@ def main(argument: str) -> None:
     if argument == "--run":
         subprocess.run([ROOT / "tests/bench/run", *PARTS.split()], env={**os.environ, "BENCH_ROUNDS": "5"}, check=True)
     figures = json.loads((ROOT / "target/bench.json" if argument == "--run" else Path(argument)).read_text())["figures"]
-    tables = iter([table(figures, header, rows) for header, rows in TABLES])
-    PAGE.write_text(re.sub(r"(?m)(^\|.*\n)+", lambda _: next(tables), PAGE.read_text()))
-    PAGE.with_suffix(".svg").write_text(chart(figures))
+    page, pattern = PAGE.read_text(), re.compile(r"(?m)(?:^\|.*\n)+")
+    tables = [table(figures, header, rows, before) for (header, rows), before in zip(TABLES, pattern.findall(page), strict=True)]
+    remaining = iter(tables)
+    PAGE.write_text(pattern.sub(lambda _: next(remaining), page))
+    PAGE.with_suffix(".svg").write_text(chart(tables))
 
 
 if __name__ == "__main__":
