@@ -30,6 +30,7 @@ mod network;
 mod preview;
 mod reboot;
 mod replica;
+mod replicated_volume;
 mod rollout;
 mod rules;
 mod sandbox;
@@ -65,6 +66,7 @@ pub use replica::{
     Endpoint, FailureHistory, LastEnding, OutgoingContainer, ReplaceOrder, ReplicaDesired, ReplicaIndex,
     ReplicaObserved, ReplicaRole, StateChange,
 };
+pub use replicated_volume::{AttachmentId, CopyContent, Pair, PairMember, PairState, ReplicatedVolume};
 pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollout, VerificationState, service_key};
 pub use rules::{Component, KindRules, Visibility};
 pub use sandbox::Sandbox;

@@ -150,7 +150,7 @@ no_encrypted_values! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
     Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths Rollout Job
     Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview FloatingIp
-    DnsName Reboot
+    DnsName Reboot ReplicatedVolume
 }
 
 /// The parts of a stored revision that are encrypted: both manifests, and the settings that may contain secrets.

@@ -116,6 +116,8 @@ pub enum Kind {
     DnsName = 52,
     /// [`Reboot`].
     Reboot = 53,
+    /// [`ReplicatedVolume`].
+    ReplicatedVolume = 54,
 }
 
 /// A record type in the store.
@@ -257,6 +259,7 @@ entities! {
     DnsZone, |record| record.name.to_string();
     DnsName, |record| record.name.to_string();
     Reboot, |_record| CLUSTER_KEY.to_owned();
+    ReplicatedVolume, |record| record.volume.clone();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

@@ -99,6 +99,7 @@ impl Kind {
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Component::Upgrade]),
             Kind::Reboot => (Admin, Hidden, &[Component::Reboot]),
+            Kind::ReplicatedVolume => (Admin, Hidden, &[]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -167,6 +168,7 @@ impl Entity {
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
             | Entity::Reboot(_)
+            | Entity::ReplicatedVolume(_)
             | Entity::LatePin(_)
             | Entity::PushedImage(_)
             | Entity::BackupSettings(_)
@@ -229,6 +231,7 @@ impl Entity {
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
             | Entity::Reboot(_)
+            | Entity::ReplicatedVolume(_)
             | Entity::PushedImage(_)
             | Entity::BackupSettings(_)
             | Entity::AlertTarget(_)

@@ -5,7 +5,8 @@
 use jaco_state::View;
 use jaco_types::{
     AddressBlock, Claim, ClaimKind, DeploymentRevision, ExclusiveSlot, FloatingIp, Kind, LatePin, MeshPeer, Node,
-    NodeId, NodeMark, Preview, PushedImage, Reboot, ReplicaDesired, ReplicaObserved, Sandbox, Subnet, VolumeCopy,
+    NodeId, NodeMark, Preview, PushedImage, Reboot, ReplicaDesired, ReplicaObserved, ReplicatedVolume, Sandbox, Subnet,
+    VolumeCopy,
 };
 
 use super::Change;
@@ -18,6 +19,7 @@ use super::Change;
 /// - the termination of its sandboxes
 /// - whether it can hold a floating IP, and the state of those that it holds
 /// - its progress in a rolling reboot
+/// - the state of the replicated volumes that it has a copy of
 /// - the release of its exclusive slots (the lock records of replicas that must never run twice)
 pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let own_key = || change.key == sender.to_string();
@@ -44,6 +46,7 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
         },
         Kind::FloatingIp => is_own_floating_ip_update(view, sender, change),
         Kind::Reboot => is_own_reboot_update(view, sender, change),
+        Kind::ReplicatedVolume => is_own_pair_update(view, sender, change),
         Kind::ExclusiveSlot => releases_own_slot(view, sender, change),
         Kind::ClusterMeta
         | Kind::Node
@@ -91,6 +94,14 @@ fn is_allowed_mark(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::initial(sender));
     let accepts_data = before.data_waits && !put.data_waits;
     put.is_ahead == before.is_ahead && !accepts_data
+}
+
+fn is_own_pair_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
+    let Some((before, put)) = view.get::<ReplicatedVolume>(change.key).zip(change.put::<ReplicatedVolume>()) else {
+        return false;
+    };
+    let has_copy = [before.pair.primary.node, before.pair.standby.node].contains(&sender);
+    has_copy && *put == ReplicatedVolume { pair: put.pair, ..before.clone() }
 }
 
 fn is_own_observation(view: &View, sender: NodeId, change: &Change<'_>) -> bool {

@@ -509,6 +509,23 @@ fn a_node_changes_only_its_own_part_of_a_floating_ip() {
 }
 
 #[test]
+fn a_node_changes_only_the_pair_of_a_volume_that_it_has_a_copy_of() {
+    use jaco_types::{Pair, PairState, ReplicatedVolume};
+    let scene = scene();
+    let volume = |pair| ReplicatedVolume { volume: "db".into(), id: 1, number: 0, size: 1 << 30, is_sync: false, pair };
+    let may_write = |volume: ReplicatedVolume| authorized(&scene, "system", |t| done(t.put(volume))).is_ok();
+    assert!(!may_write(volume(Pair::new(FROM, OTHER))));
+    for (pair, has_copy) in
+        [(Pair::new(FROM, OTHER), true), (Pair::new(OTHER, FROM), true), (Pair::new(OTHER, NodeId(99)), false)]
+    {
+        scene.store.write(|t| done(t.put(volume(pair)))).unwrap();
+        assert_eq!(may_write(volume(Pair { state: PairState::Detached, ..pair })), has_copy);
+        assert!(!may_write(ReplicatedVolume { size: 1, ..volume(pair) }));
+        assert!(authorized(&scene, "system", |t| done(t.delete::<ReplicatedVolume>("db"))).is_err());
+    }
+}
+
+#[test]
 fn a_reboot_needs_a_privileged_admin_and_a_node_reports_only_its_own() {
     use jaco_types::{Reboot, RebootStep};
     let scene = scene();

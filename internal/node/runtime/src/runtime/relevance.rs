@@ -73,6 +73,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::DnsZone
         | Kind::DnsName
         | Kind::Reboot
+        | Kind::ReplicatedVolume
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken
