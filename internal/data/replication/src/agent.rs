@@ -1,0 +1,208 @@
+//! Runs the protocol for one volume on one node.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_state::{Store, Transaction, View, commit};
+use jaco_types::{Actor, NodeId, Pair, ReplicatedVolume};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::advice::advice;
+use crate::driver::{Containers, Driver, Resource};
+use crate::local::{Action, Local, LocalCopy};
+use crate::protocol::{Status, Step, action_without_quorum, next_step};
+
+#[cfg(test)]
+mod tests;
+
+/// Adds to the time for which writes are held after the standby fails.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Bounds the loss of writes that the application has not synced.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a primary without a quorum keeps its containers while I/O is suspended.
+const MAX_HOLD: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
+
+/// The control loop for one volume on one node.
+pub struct Agent {
+    /// This node.
+    pub node: NodeId,
+    /// The key of the volume's record.
+    pub volume: String,
+    /// The cluster state.
+    pub store: Arc<dyn Store>,
+    /// This node's copy.
+    pub driver: Arc<dyn Driver>,
+    /// The containers that use the volume.
+    pub containers: Arc<dyn Containers>,
+}
+
+/// What an agent remembers between passes. Losing it only delays a step or repeats a log line.
+#[derive(Default)]
+struct Memory {
+    last_step: Option<Step>,
+    status: Option<Status>,
+    suspended_since: Option<Instant>,
+    failure: Option<Failure>,
+}
+
+/// Only the failed action backs off, so that it does not delay a takeover or the end of a suspension.
+struct Failure {
+    action: Action,
+    backoff: Duration,
+    retry_at: Instant,
+}
+
+/// The inputs of one pass, and the step that follows from them.
+struct Decision {
+    view: View,
+    record: ReplicatedVolume,
+    resource: Resource,
+    local: Local,
+    step: Step,
+}
+
+impl Agent {
+    /// Runs until the volume's record is deleted. Dropping the future leaves the device as it is.
+    pub async fn run(&self) {
+        tokio::select! {
+            () = self.follow_record() => {}
+            () = self.flush_periodically() => {}
+        }
+    }
+
+    async fn follow_record(&self) {
+        let mut memory = Memory::default();
+        while self.store.view().get::<ReplicatedVolume>(&self.volume).is_some() {
+            let step = self.pass(&mut memory).await.unwrap_or_else(|error| {
+                tracing::warn!(volume = self.volume, %error, "cannot read the state of the replicated volume");
+                None
+            });
+            let is_repeated = std::mem::replace(&mut memory.last_step, step) == step;
+            if is_repeated || step.is_none() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn flush_periodically(&self) {
+        loop {
+            sleep(FLUSH_INTERVAL).await;
+            let view = self.store.view();
+            let Some(record) = view.get::<ReplicatedVolume>(&self.volume) else { return };
+            if let Err(error) = self.driver.flush(&Resource::new(&view, record, self.node)).await {
+                tracing::warn!(volume = self.volume, %error, "cannot flush the replicated volume");
+            }
+        }
+    }
+
+    /// Returns the step that it took, if any.
+    async fn pass(&self, memory: &mut Memory) -> io::Result<Option<Step>> {
+        // The local view may be stale, which is enough to find that there is nothing to do. An idle volume therefore
+        // causes no Raft traffic.
+        let Some(cached) = self.decide(self.store.view()).await? else { return Ok(None) };
+        let is_suspended = matches!(cached.local.copy, LocalCopy::Attached(device) if device.is_suspended);
+        memory.suspended_since = is_suspended.then(|| memory.suspended_since.unwrap_or_else(Instant::now));
+        if !self.is_due(cached.step, memory) {
+            return Ok(None);
+        }
+        let Ok(Ok(view)) = timeout(STORE_TIMEOUT, self.store.linearizable_view()).await else {
+            return self.pass_without_quorum(&cached.resource, memory).await;
+        };
+        let Some(decision) = self.decide(view).await? else { return Ok(None) };
+        let action = match decision.step {
+            Step::Act(action) => Some(action),
+            Step::Commit(pair, action) if self.commit(&decision, pair).await => action,
+            Step::Commit(..) | Step::Wait(_) => return Ok(None),
+        };
+        if let Some(action) = action {
+            self.perform(&decision.resource, action, memory).await;
+        }
+        Ok(Some(decision.step))
+    }
+
+    async fn pass_without_quorum(&self, resource: &Resource, memory: &mut Memory) -> io::Result<Option<Step>> {
+        let is_held_too_long = memory.suspended_since.is_some_and(|since| since.elapsed() >= MAX_HOLD);
+        let action = action_without_quorum(self.observe(resource).await?, is_held_too_long);
+        if let Some(action) = action {
+            self.perform(resource, action, memory).await;
+        }
+        Ok(action.map(Step::Act))
+    }
+
+    async fn decide(&self, view: View) -> io::Result<Option<Decision>> {
+        let Some(record) = view.get::<ReplicatedVolume>(&self.volume).cloned() else { return Ok(None) };
+        let resource = Resource::new(&view, &record, self.node);
+        let local = self.observe(&resource).await?;
+        let step = next_step(record.pair, self.node, local, advice(&view, record.pair, self.node));
+        Ok(Some(Decision { view, record, resource, local, step }))
+    }
+
+    async fn observe(&self, resource: &Resource) -> io::Result<Local> {
+        Ok(Local { copy: self.driver.observe(resource).await?, workload: self.containers.workload() })
+    }
+
+    fn is_due(&self, step: Step, memory: &mut Memory) -> bool {
+        match step {
+            Step::Wait(status) => {
+                if memory.status.replace(status) != Some(status) {
+                    tracing::info!(volume = self.volume, ?status, "the replicated volume has a new status");
+                }
+                false
+            }
+            Step::Commit(_, None) => true,
+            Step::Act(action) | Step::Commit(_, Some(action)) => memory
+                .failure
+                .as_ref()
+                .is_none_or(|failure| failure.action != action || failure.retry_at <= Instant::now()),
+        }
+    }
+
+    /// Returns whether the commit is known to have succeeded.
+    async fn commit(&self, decision: &Decision, pair: Pair) -> bool {
+        let mut transaction = Transaction::new(Actor::System);
+        transaction
+            .check_unchanged::<ReplicatedVolume>(&self.volume, decision.view.version::<ReplicatedVolume>(&self.volume))
+            .put(ReplicatedVolume { pair, ..decision.record.clone() });
+        let is_committed = matches!(timeout(STORE_TIMEOUT, commit(&*self.store, transaction)).await, Ok(Ok(true)));
+        if is_committed && pair != decision.record.pair {
+            let (primary, state) = (pair.primary.node, pair.state);
+            tracing::info!(volume = self.volume, %primary, ?state, "changed the state of the replicated volume");
+        }
+        is_committed
+    }
+
+    async fn perform(&self, resource: &Resource, action: Action, memory: &mut Memory) {
+        tracing::debug!(volume = self.volume, ?action, "changing the replicated volume");
+        let result = match action {
+            Action::Start => {
+                self.containers.start();
+                Ok(())
+            }
+            Action::Stop => {
+                self.containers.stop();
+                Ok(())
+            }
+            Action::Kill => self.containers.kill().await,
+            Action::Create
+            | Action::Attach { .. }
+            | Action::Connect { .. }
+            | Action::Disconnect
+            | Action::Promote
+            | Action::Resume
+            | Action::Mount
+            | Action::Unmount
+            | Action::Demote
+            | Action::Detach => self.driver.perform(resource, action).await,
+        };
+        let previous = memory.failure.take_if(|failure| failure.action == action);
+        if let Err(error) = result {
+            tracing::warn!(volume = self.volume, ?action, %error, "cannot change the replicated volume");
+            let backoff = previous.map_or(MIN_BACKOFF, |failure| MAX_BACKOFF.min(failure.backoff * 2));
+            memory.failure = Some(Failure { action, backoff, retry_at: Instant::now() + backoff });
+        }
+    }
+}

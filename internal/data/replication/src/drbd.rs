@@ -1,0 +1,227 @@
+//! Drives DRBD 8.4 with `drbdsetup`, without a configuration file.
+//!
+//! ```text
+//! STORAGE/NAME/data            the copy: a plain ext4 image, with the volume's files in /data
+//! STORAGE/NAME/metadata        DRBD's external metadata
+//! STORAGE/handler              the program that the kernel calls
+//! RUNTIME/MINOR/attachment     exists while the device may; lost in a reboot
+//! RUNTIME/MINOR/promoting      lets the handler confirm that the peer is fenced
+//! RUNTIME/mounts/NAME/data     the source for containers' bind mounts; exists only while mounted
+//! ```
+//!
+//! A device without an attachment file belongs to someone else, and is never changed.
+
+mod attachment;
+mod command;
+mod files;
+mod handler;
+mod mount;
+mod status;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use jaco_fs::if_present;
+use jaco_state::BoxFuture;
+use jaco_types::AttachmentId;
+
+use self::attachment::{Attachment, Link};
+use self::command::run;
+use self::files::Files;
+use self::mount::Mounter;
+use self::status::KernelState;
+use crate::driver::{Driver, Resource};
+use crate::local::{Action, Device, LocalCopy};
+
+const PROC_DRBD: &str = "/proc/drbd";
+
+/// A primary without its peer holds all I/O until it is resumed. So does one whose own disk has failed too, because the
+/// kernel would otherwise acknowledge held writes that only the failed disk has.
+const RESOURCE_OPTIONS: &[&str] = &["--on-no-data-accessible=suspend-io"];
+/// With the default `c-min-rate` of 250 KiB/s, a resync would not finish under a busy database.
+const DISK_OPTIONS: &[&str] = &[
+    "--fencing=resource-and-stonith",
+    "--on-io-error=detach",
+    "--c-min-rate=20M",
+    "--c-max-rate=250M",
+    "--c-fill-target=1M",
+];
+/// Pings detect a dead peer within 3 s. A peer that responds to them but completes no write is dropped after 60 s
+/// (`timeout` times `ko-count`); less would break the connection in every burst on a slow link. With checksums, a
+/// resync sends only the blocks that differ.
+const CONNECTION_OPTIONS: &[&str] = &[
+    "--protocol=C",
+    "--ping-int=1",
+    "--ping-timeout=20",
+    "--timeout=20",
+    "--ko-count=30",
+    "--connect-int=3",
+    "--cram-hmac-alg=sha256",
+    "--csums-alg=sha256",
+    "--verify-alg=sha256",
+];
+
+/// The [`Driver`] for one volume. Needs root, and the host's mount namespace.
+pub struct Drbd {
+    storage: PathBuf,
+    runtime: PathBuf,
+    mounter: Mounter,
+}
+
+impl Drbd {
+    /// Creates a driver that stores the copy in `storage`. A reboot must empty `runtime`.
+    pub fn new(storage: &Path, runtime: &Path) -> Drbd {
+        Drbd { storage: storage.to_owned(), runtime: runtime.to_owned(), mounter: Mounter::default() }
+    }
+
+    /// Returns the directory with the volume's files. It exists only while the volume is mounted, so that no container
+    /// can start on an empty mount point, and it hides `lost+found`.
+    pub fn data_directory(&self, resource: &Resource) -> PathBuf {
+        self.mount_point(resource).join(files::DATA_DIRECTORY)
+    }
+
+    fn mount_point(&self, resource: &Resource) -> PathBuf {
+        self.runtime.join("mounts").join(&resource.name)
+    }
+
+    fn files(&self, resource: &Resource) -> Files {
+        Files { directory: self.storage.join(&resource.name), minor: resource.minor, size: resource.size }
+    }
+
+    fn state_directory(&self, resource: &Resource) -> PathBuf {
+        self.runtime.join(resource.minor.to_string())
+    }
+
+    fn local_copy(&self, resource: &Resource) -> io::Result<LocalCopy> {
+        let Some(attachment) = Attachment::load(&self.state_directory(resource), resource)? else {
+            return Ok(if self.files(resource).are_missing() { LocalCopy::Missing } else { LocalCopy::Detached });
+        };
+        // An interrupted attach or detach looks like a failed disk, and is cleaned up like one.
+        let KernelState { is_promoted, connection, disk, peer_disk, is_suspended } =
+            kernel_state(resource)?.unwrap_or(KernelState::UNCONFIGURED);
+        Ok(LocalCopy::Attached(Device {
+            attachment: attachment.id,
+            is_reset: attachment.is_reset,
+            link: attachment.link.map(|link| link.id),
+            is_promoted,
+            connection,
+            disk,
+            peer_disk,
+            is_suspended,
+            is_mounted: mount::is_mounted(&self.mount_point(resource))?,
+        }))
+    }
+
+    async fn attach(&self, resource: &Resource, reset: bool) -> io::Result<()> {
+        if !Path::new(PROC_DRBD).exists() {
+            run("modprobe", &["drbd"]).await?;
+        }
+        status::check_version(&fs::read_to_string(PROC_DRBD)?)?;
+        if kernel_state(resource)?.is_some() {
+            let minor = resource.minor;
+            return Err(io::Error::other(format!("/dev/drbd{minor} belongs to another program; remove that device")));
+        }
+        handler::install(&self.storage, &self.runtime)?;
+        let files = self.files(resource);
+        if reset {
+            files.reset().await?;
+        }
+        files.replay_activity_log().await?;
+        let id = AttachmentId(getrandom::u64().map_err(io::Error::other)?);
+        Attachment { name: resource.name.clone(), id, is_reset: reset, link: None }
+            .save(&self.state_directory(resource))?;
+
+        let (name, minor) = (resource_name(resource), resource.minor.to_string());
+        drbdsetup(&[&["new-resource", &name], RESOURCE_OPTIONS].concat()).await?;
+        drbdsetup(&["new-minor", &name, &minor, "0"]).await?;
+        let [data, metadata] = files.open_loop_devices().await?;
+        let attached = drbdsetup(&[&["attach", &minor, &data, &metadata, "flexible"], DISK_OPTIONS].concat()).await;
+        // The kernel defers this until DRBD has closed the devices.
+        run("losetup", &["--detach", &data, &metadata]).await?;
+        attached
+    }
+
+    async fn connect(&self, resource: &Resource, id: AttachmentId, discard: bool) -> io::Result<()> {
+        let addresses = resource.addresses.ok_or_else(|| io::Error::other("one of the nodes is not in the mesh"))?;
+        handler::install(&self.storage, &self.runtime)?;
+        let attachment = Attachment { link: Some(Link { id, addresses }), ..self.attachment(resource)? };
+        attachment.save(&self.state_directory(resource))?;
+        let [local, remote] = addresses.map(|address| address.to_string());
+        // This is only a label that both sides must agree on. WireGuard authenticates the peer.
+        let label = format!("--shared-secret={:016x}", id.0);
+        let discard = if discard { "--discard-my-data=yes" } else { "--discard-my-data=no" };
+        let name = resource_name(resource);
+        drbdsetup(&[&["connect", &name, &local, &remote, &label, discard], CONNECTION_OPTIONS].concat()).await
+    }
+
+    /// Without `--force`, DRBD would mark the standby as outdated and let the primary continue.
+    async fn disconnect(&self, resource: &Resource) -> io::Result<()> {
+        let link = self.attachment(resource)?.link.ok_or_else(|| io::Error::other("the device was never connected"))?;
+        let [local, remote] = link.addresses.map(|address| address.to_string());
+        drbdsetup(&["disconnect", &local, &remote, "--force"]).await
+    }
+
+    async fn promote(&self, resource: &Resource) -> io::Result<()> {
+        handler::install(&self.storage, &self.runtime)?;
+        let permit = self.state_directory(resource).join(handler::PERMIT);
+        fs::write(&permit, "")?;
+        let promoted = drbdsetup(&["primary", &resource.minor.to_string()]).await;
+        fs::remove_file(permit).and(promoted)
+    }
+
+    async fn detach(&self, resource: &Resource) -> io::Result<()> {
+        drbdsetup(&["down", &resource_name(resource)]).await?;
+        fs::remove_dir_all(self.state_directory(resource))
+    }
+
+    fn attachment(&self, resource: &Resource) -> io::Result<Attachment> {
+        let attachment = Attachment::load(&self.state_directory(resource), resource)?;
+        attachment.ok_or_else(|| io::Error::other("the copy is not attached"))
+    }
+
+    async fn apply(&self, resource: &Resource, action: Action) -> io::Result<()> {
+        // A permit that a crash left behind would end the next suspension without a commit.
+        if_present(fs::remove_file(self.state_directory(resource).join(handler::PERMIT)))?;
+        let minor = resource.minor.to_string();
+        match action {
+            Action::Create => self.files(resource).create().await,
+            Action::Attach { reset } => self.attach(resource, reset).await,
+            Action::Connect { link, discard } => self.connect(resource, link, discard).await,
+            Action::Disconnect => self.disconnect(resource).await,
+            Action::Promote => self.promote(resource).await,
+            Action::Resume => drbdsetup(&["resume-io", &minor]).await,
+            Action::Mount => self.mounter.mount(resource, self.mount_point(resource)).await,
+            Action::Unmount => self.mounter.unmount(self.mount_point(resource)).await,
+            Action::Demote => drbdsetup(&["secondary", &minor]).await,
+            Action::Detach => self.detach(resource).await,
+            Action::Start | Action::Stop | Action::Kill => Ok(()),
+        }
+    }
+}
+
+impl Driver for Drbd {
+    fn observe<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<LocalCopy>> {
+        Box::pin(async move { self.local_copy(resource) })
+    }
+
+    fn perform<'a>(&'a self, resource: &'a Resource, action: Action) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(self.apply(resource, action))
+    }
+
+    fn flush<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(self.mounter.flush(self.mount_point(resource)))
+    }
+}
+
+/// The handler derives the minor number from this name.
+fn resource_name(resource: &Resource) -> String {
+    format!("jaco-{}", resource.minor)
+}
+
+fn kernel_state(resource: &Resource) -> io::Result<Option<KernelState>> {
+    status::parse(&if_present(fs::read_to_string(PROC_DRBD))?.unwrap_or_default(), resource.minor)
+}
+
+async fn drbdsetup(arguments: &[&str]) -> io::Result<()> {
+    run("drbdsetup", arguments).await.map(drop)
+}

@@ -1,0 +1,179 @@
+//! Creates the two files that store a copy, and opens them as loop devices.
+//!
+//! Both files are preallocated, so that a full host disk cannot fail a write to the volume. Every write to the data is
+//! synchronous, because the volume's file system must not send flushes (see `mount.rs`).
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use jaco_fs::{create_directory, if_present, sync_directory};
+use rustix::fs::{FallocateFlags, FsWord, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
+
+use super::command::run;
+
+/// The directory in the volume's file system that containers see.
+pub(super) const DATA_DIRECTORY: &str = "data";
+const DATA: &str = "data";
+const METADATA: &str = "metadata";
+const MIB: u64 = 1 << 20;
+const EXT4_MAGIC: FsWord = 0xEF53;
+const XFS_MAGIC: FsWord = 0x5846_5342;
+const MIN_KERNEL: [u32; 2] = [6, 1];
+
+pub(super) struct Files {
+    pub(super) directory: PathBuf,
+    /// `drbdmeta` locks this minor, and refuses to work on an attached one.
+    pub(super) minor: u32,
+    pub(super) size: u64,
+}
+
+impl Files {
+    /// An I/O error does not count, because the files may be intact when the disk works again.
+    pub(super) fn are_missing(&self) -> bool {
+        [DATA, METADATA].into_iter().any(|file| matches!(self.directory.join(file).try_exists(), Ok(false)))
+    }
+
+    /// Creates a copy with an empty file system. It appears atomically, and never replaces existing files.
+    pub(super) async fn create(&self) -> io::Result<()> {
+        let temporary = self.directory.with_added_extension("new");
+        if_present(fs::remove_dir_all(&temporary))?;
+        create_directory(&temporary, 0o700)?;
+        let (data, metadata, content) = (temporary.join(DATA), temporary.join(METADATA), temporary.join("content"));
+        fs::create_dir_all(content.join(DATA_DIRECTORY))?;
+        open(&data)?.set_len(self.size)?;
+        // Lazy initialization and discards would punch holes into the file later.
+        let options = "nodiscard,lazy_itable_init=0,lazy_journal_init=0";
+        run("mkfs.ext4", &["-q", "-b", "4096", "-m", "0", "-E", options, "-d", text(&content)?, text(&data)?]).await?;
+        fs::remove_dir_all(content)?;
+        allocate(&data, self.size)?;
+
+        self.write_blank_metadata(&metadata).await?;
+        // A generation UUID and the flags "consistent" and "was up to date" make `primary --force` unnecessary. The
+        // lowest bit of the UUID is the role.
+        let uuid = getrandom::u64().map_err(io::Error::other)? & !1;
+        self.drbdmeta(&metadata, &["set-gi", &format!("{uuid:016X}:0:0:0:1:1")]).await?;
+        File::open(&metadata)?.sync_all()?;
+        sync_directory(&temporary)?;
+        fs::rename(&temporary, &self.directory)?;
+        self.directory.parent().map_or(Ok(()), sync_directory)
+    }
+
+    /// Replaces the metadata with a blank one, and creates missing files. The data stays until a resync overwrites it.
+    pub(super) async fn reset(&self) -> io::Result<()> {
+        create_directory(&self.directory, 0o700)?;
+        let temporary = self.directory.join(METADATA).with_added_extension("new");
+        self.write_blank_metadata(&temporary).await?;
+        File::open(&temporary)?.sync_all()?;
+        fs::rename(temporary, self.directory.join(METADATA))?;
+        // Old metadata must never describe a new data file.
+        sync_directory(&self.directory)?;
+        allocate(&self.directory.join(DATA), self.size)?;
+        sync_directory(&self.directory)
+    }
+
+    /// Marks the blocks that were being written during a crash for the next resync.
+    pub(super) async fn replay_activity_log(&self) -> io::Result<()> {
+        self.drbdmeta(&self.directory.join(METADATA), &["apply-al"]).await
+    }
+
+    /// Returns the loop devices for the data and the metadata.
+    pub(super) async fn open_loop_devices(&self) -> io::Result<[String; 2]> {
+        make_synchronous(&self.directory.join(DATA))?;
+        Ok([self.open_loop_device(DATA).await?, self.open_loop_device(METADATA).await?])
+    }
+
+    /// Direct I/O avoids a second page cache, whose writeback would need memory in order to free memory.
+    async fn open_loop_device(&self, file: &str) -> io::Result<String> {
+        let path = self.directory.join(file);
+        let device = run("losetup", &["--find", "--show", "--nooverlap", "--direct-io=on", text(&path)?]).await?;
+        // Otherwise `fstrim` would undo the preallocation.
+        fs::write(format!("/sys/block/{}/queue/discard_max_bytes", device.trim_start_matches("/dev/")), "0")?;
+        Ok(device)
+    }
+
+    async fn write_blank_metadata(&self, path: &Path) -> io::Result<()> {
+        if_present(fs::remove_file(path))?;
+        allocate(path, metadata_size(self.size))?;
+        self.drbdmeta(path, &["create-md"]).await
+    }
+
+    async fn drbdmeta(&self, path: &Path, command: &[&str]) -> io::Result<()> {
+        let minor = self.minor.to_string();
+        run("drbdmeta", &[&["--force", &minor, "v08", text(path)?, "flex-external"], command].concat()).await.map(drop)
+    }
+}
+
+/// Does the same as `chattr +S`. The loop driver ignores `O_DSYNC` for direct I/O, but not this attribute.
+fn make_synchronous(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+    check_synchronous_writes(&rustix::system::uname().release().to_string_lossy(), fstatfs(&file)?.f_type)?;
+    Ok(ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::SYNC)?)
+}
+
+/// Elsewhere, the attribute may have no effect on a loop device, and a power failure would lose acknowledged writes.
+fn check_synchronous_writes(kernel: &str, file_system: FsWord) -> io::Result<()> {
+    let version = kernel.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
+    if version.lt(MIN_KERNEL) {
+        return Err(io::Error::other(format!("replicated volumes require Linux 6.1 or later, not {kernel}")));
+    }
+    if ![EXT4_MAGIC, XFS_MAGIC].contains(&file_system) {
+        return Err(io::Error::other("replicated volumes must be stored on ext4 or XFS"));
+    }
+    Ok(())
+}
+
+/// The bitmap has one bit for every 4 KiB. The header and the activity log take another 36 KiB.
+fn metadata_size(size: u64) -> u64 {
+    size.div_ceil(8 * 4096).next_multiple_of(MIB) + MIB
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)
+}
+
+fn allocate(path: &Path, size: u64) -> io::Result<()> {
+    let file = open(path)?;
+    fallocate(&file, FallocateFlags::empty(), 0, size)?;
+    file.sync_all()
+}
+
+fn text(path: &Path) -> io::Result<&str> {
+    path.to_str().ok_or_else(|| io::Error::other(format!("{} is not valid UTF-8", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metadata_has_space_for_the_bitmap() {
+        assert_eq!(metadata_size(256 * MIB), 2 * MIB);
+        assert_eq!(metadata_size(1 << 40), 33 * MIB);
+    }
+
+    #[test]
+    fn a_host_that_may_ignore_synchronous_writes_is_rejected() {
+        const BTRFS_MAGIC: FsWord = 0x9123_683E;
+        check_synchronous_writes("6.1.0-61-cloud-amd64", EXT4_MAGIC).unwrap();
+        check_synchronous_writes("6.12.57+deb13-amd64", XFS_MAGIC).unwrap();
+        assert!(check_synchronous_writes("5.15.0-91-generic", EXT4_MAGIC).unwrap_err().to_string().contains("6.1"));
+        assert!(check_synchronous_writes("7.0.0", BTRFS_MAGIC).unwrap_err().to_string().contains("ext4 or XFS"));
+    }
+
+    #[test]
+    fn a_copy_is_missing_without_either_file_but_not_because_of_an_error() {
+        let storage = tempfile::tempdir().unwrap();
+        let files = Files { directory: storage.path().join("db"), minor: 0, size: MIB };
+        assert!(files.are_missing());
+        fs::write(&files.directory, "a lookup below a file fails with ENOTDIR").unwrap();
+        assert!(!files.are_missing());
+
+        let files = Files { directory: storage.path().to_owned(), ..files };
+        allocate(&files.directory.join(DATA), MIB).unwrap();
+        assert!(files.are_missing());
+        allocate(&files.directory.join(METADATA), MIB).unwrap();
+        assert!(!files.are_missing());
+    }
+}
