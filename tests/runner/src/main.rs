@@ -26,7 +26,7 @@ use executor::{Executor, format_duration};
 const USAGE: &str = "usage: tests/run [test | full [SHARD] | soak [SHARD] | case WORD… | plan [full|soak] | status]";
 const LOGS: &str = "target/test-logs";
 const DIRTY_TREE: &str = "The working tree has uncommitted changes, so the results are not valid for any commit.";
-const BUILD: &str = "$CARGO build --locked --workspace --bin jacod --bin jaco --bin jaco-lab";
+const BUILD: &str = "$CARGO build --locked --workspace --bin jacod --bin jaco --bin jaco-lab --bin jaco-drbd-lab";
 
 /// Prefixes of the environment variables that shorten a case. A shard that ran with them would not be a complete pass.
 const SHORTCUTS: [&str; 4] = ["JACO_SOAK_", "JACO_CRASH_ROUNDS", "JACO_SIM_SEEDS", "JACO_RELEASE"];

@@ -1,0 +1,16 @@
+//! Defines how a machine reaches the store: one request per TCP connection, as a line of JSON. The response is one byte
+//! that says whether the checks held, followed by a snapshot.
+
+use jaco_types::{NodeId, ReplicatedVolume};
+use serde::{Deserialize, Serialize};
+
+pub(crate) const ARBITER: &str = "10.96.0.254:7000";
+pub(crate) const VOLUME: &str = "db";
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) node: NodeId,
+    /// The version checks of a transaction. Both lists are empty for a read.
+    pub(crate) checks: Vec<(String, u64)>,
+    pub(crate) puts: Vec<ReplicatedVolume>,
+}
