@@ -88,11 +88,12 @@ impl Agent {
         }
     }
 
+    /// Never returns, because that would cancel an action.
     async fn flush_periodically(&self) {
         loop {
             sleep(FLUSH_INTERVAL).await;
             let view = self.store.view();
-            let Some(record) = view.get::<ReplicatedVolume>(&self.volume) else { return };
+            let Some(record) = view.get::<ReplicatedVolume>(&self.volume) else { continue };
             if let Err(error) = self.driver.flush(&Resource::new(&view, record, self.node)).await {
                 tracing::warn!(volume = self.volume, %error, "cannot flush the replicated volume");
             }

@@ -26,7 +26,7 @@ use jaco_state::BoxFuture;
 use jaco_types::AttachmentId;
 
 use self::attachment::{Attachment, Link};
-use self::command::run;
+use self::command::{check_idle, run, run_exclusively};
 use self::files::Files;
 use self::mount::Mounter;
 use self::status::KernelState;
@@ -93,6 +93,7 @@ impl Drbd {
     }
 
     fn local_copy(&self, resource: &Resource) -> io::Result<LocalCopy> {
+        check_idle(&self.state_directory(resource))?;
         let Some(attachment) = Attachment::load(&self.state_directory(resource), resource)? else {
             return Ok(if self.files(resource).are_missing() { LocalCopy::Missing } else { LocalCopy::Detached });
         };
@@ -121,7 +122,7 @@ impl Drbd {
             let minor = resource.minor;
             return Err(io::Error::other(format!("/dev/drbd{minor} belongs to another program; remove that device")));
         }
-        handler::install(&self.storage, &self.runtime)?;
+        let handler = handler::install(&self.storage, &self.runtime)?;
         let files = self.files(resource);
         if reset {
             files.reset().await?;
@@ -132,10 +133,13 @@ impl Drbd {
             .save(&self.state_directory(resource))?;
 
         let (name, minor) = (resource_name(resource), resource.minor.to_string());
-        drbdsetup(&[&["new-resource", &name], RESOURCE_OPTIONS].concat()).await?;
-        drbdsetup(&["new-minor", &name, &minor, "0"]).await?;
+        // A handler that cannot run, as on a `noexec` mount, would otherwise first fail during a takeover.
+        run(&handler.to_string_lossy(), &["probe", &name]).await?;
+        self.drbdsetup(resource, &[&["new-resource", &name], RESOURCE_OPTIONS].concat()).await?;
+        self.drbdsetup(resource, &["new-minor", &name, &minor, "0"]).await?;
         let [data, metadata] = files.open_loop_devices().await?;
-        let attached = drbdsetup(&[&["attach", &minor, &data, &metadata, "flexible"], DISK_OPTIONS].concat()).await;
+        let attached =
+            self.drbdsetup(resource, &[&["attach", &minor, &data, &metadata, "flexible"], DISK_OPTIONS].concat()).await;
         // The kernel defers this until DRBD has closed the devices.
         run("losetup", &["--detach", &data, &metadata]).await?;
         attached
@@ -151,27 +155,32 @@ impl Drbd {
         let label = format!("--shared-secret={:016x}", id.0);
         let discard = if discard { "--discard-my-data=yes" } else { "--discard-my-data=no" };
         let name = resource_name(resource);
-        drbdsetup(&[&["connect", &name, &local, &remote, &label, discard], CONNECTION_OPTIONS].concat()).await
+        self.drbdsetup(resource, &[&["connect", &name, &local, &remote, &label, discard], CONNECTION_OPTIONS].concat())
+            .await
     }
 
     /// Without `--force`, DRBD would mark the standby as outdated and let the primary continue.
     async fn disconnect(&self, resource: &Resource) -> io::Result<()> {
         let link = self.attachment(resource)?.link.ok_or_else(|| io::Error::other("the device was never connected"))?;
         let [local, remote] = link.addresses.map(|address| address.to_string());
-        drbdsetup(&["disconnect", &local, &remote, "--force"]).await
+        self.drbdsetup(resource, &["disconnect", &local, &remote, "--force"]).await
     }
 
     async fn promote(&self, resource: &Resource) -> io::Result<()> {
         handler::install(&self.storage, &self.runtime)?;
         let permit = self.state_directory(resource).join(handler::PERMIT);
         fs::write(&permit, "")?;
-        let promoted = drbdsetup(&["primary", &resource.minor.to_string()]).await;
+        let promoted = self.drbdsetup(resource, &["primary", &resource.minor.to_string()]).await;
         fs::remove_file(permit).and(promoted)
     }
 
     async fn detach(&self, resource: &Resource) -> io::Result<()> {
-        drbdsetup(&["down", &resource_name(resource)]).await?;
+        self.drbdsetup(resource, &["down", &resource_name(resource)]).await?;
         fs::remove_dir_all(self.state_directory(resource))
+    }
+
+    async fn drbdsetup(&self, resource: &Resource, arguments: &[&str]) -> io::Result<()> {
+        run_exclusively(&self.state_directory(resource), "drbdsetup", arguments).await
     }
 
     fn attachment(&self, resource: &Resource) -> io::Result<Attachment> {
@@ -189,10 +198,10 @@ impl Drbd {
             Action::Connect { link, discard } => self.connect(resource, link, discard).await,
             Action::Disconnect => self.disconnect(resource).await,
             Action::Promote => self.promote(resource).await,
-            Action::Resume => drbdsetup(&["resume-io", &minor]).await,
+            Action::Resume => self.drbdsetup(resource, &["resume-io", &minor]).await,
             Action::Mount => self.mounter.mount(resource, self.mount_point(resource)).await,
             Action::Unmount => self.mounter.unmount(self.mount_point(resource)).await,
-            Action::Demote => drbdsetup(&["secondary", &minor]).await,
+            Action::Demote => self.drbdsetup(resource, &["secondary", &minor]).await,
             Action::Detach => self.detach(resource).await,
             Action::Start | Action::Stop | Action::Kill => Ok(()),
         }
@@ -220,8 +229,4 @@ fn resource_name(resource: &Resource) -> String {
 
 fn kernel_state(resource: &Resource) -> io::Result<Option<KernelState>> {
     status::parse(&if_present(fs::read_to_string(PROC_DRBD))?.unwrap_or_default(), resource.minor)
-}
-
-async fn drbdsetup(arguments: &[&str]) -> io::Result<()> {
-    run("drbdsetup", arguments).await.map(drop)
 }

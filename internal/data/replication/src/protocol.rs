@@ -21,7 +21,8 @@
 //! # Safety rules
 //!
 //! Two nodes never both acknowledge writes, and a copy that lacks an acknowledged write is never promoted. The model in
-//! `tests/model` checks this for every interleaving, and fails if any of these rules is removed.
+//! `tests/model` checks this for every interleaving, under the assumptions in docs/adr/0042, and fails if any of these
+//! rules is removed.
 //!
 //! 1. **Commit before continuing alone.** The primary disconnects, commits [`PairState::Alone`], and only then resumes
 //!    I/O or promotes its device. No timeout ends a suspension.
@@ -125,6 +126,7 @@ fn primary(pair: Pair, local: Local, advice: Advice) -> Step {
         return release(pair, attachment);
     }
     match (local.copy, pair.primary.content) {
+        (LocalCopy::Attached(device), CopyContent::Restored) => Step::Act(tear_down(device, local.workload)),
         (LocalCopy::Attached(device), _) if device.disk == Disk::Failed => Step::Act(tear_down(device, local.workload)),
         (LocalCopy::Attached(device), _) if device.is_promoted => serve(pair, device, local.workload, advice),
         (LocalCopy::Attached(device), _) => promote(pair, device, advice),

@@ -272,6 +272,16 @@ async fn a_replaced_standby_disconnects_and_never_takes_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_primary_that_is_marked_as_restored_after_it_was_attached_is_not_promoted() {
+    let (fake, _agent) = start(PRIMARY, Device { connection: Connection::StandAlone, ..STANDING_BY });
+    let pair = Pair { state: PairState::Alone, ..IN_SYNC }.after_restore_of(PRIMARY);
+    fake.put(ReplicatedVolume { pair, ..fake.store.view().get::<ReplicatedVolume>("db").unwrap().clone() });
+    fake.state().failing = Some(Action::Detach);
+    assert!(fake.actions_within(60).await.iter().all(|action| *action == Action::Detach));
+    assert_eq!(fake.pair(), pair);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_agent_ends_with_its_record() {
     let (fake, mut agent) = start(PRIMARY, SERVING);
     fake.store.write(|transaction| _ = transaction.delete::<ReplicatedVolume>("db")).unwrap();

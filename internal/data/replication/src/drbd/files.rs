@@ -1,7 +1,7 @@
 //! Creates the two files that store a copy, and opens them as loop devices.
 //!
-//! Both files are preallocated, so that a full host disk cannot fail a write to the volume. Every write to the data is
-//! synchronous, because the volume's file system must not send flushes (see `mount.rs`).
+//! Both files are preallocated, so that the volume does not depend on free space on the host's disk. Every write to the
+//! data is synchronous, because the volume's file system must not send flushes (see `mount.rs`).
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -88,7 +88,7 @@ impl Files {
     async fn open_loop_device(&self, file: &str) -> io::Result<String> {
         let path = self.directory.join(file);
         let device = run("losetup", &["--find", "--show", "--nooverlap", "--direct-io=on", text(&path)?]).await?;
-        // Otherwise `fstrim` would undo the preallocation.
+        // Otherwise `fstrim` would undo the preallocation. Blocks that ext4 zeroes can still become holes.
         fs::write(format!("/sys/block/{}/queue/discard_max_bytes", device.trim_start_matches("/dev/")), "0")?;
         Ok(device)
     }

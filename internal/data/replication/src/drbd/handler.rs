@@ -3,7 +3,7 @@
 //! Its path is one module parameter for the whole host. `modprobe` cannot set it, because Debian loads the module at
 //! boot. The handler passes the events of other devices to the program that it replaced.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use jaco_fs::{Durability, create_private_directory, write_atomic};
@@ -12,12 +12,13 @@ use jaco_fs::{Durability, create_private_directory, write_atomic};
 pub(super) const PERMIT: &str = "promoting";
 const PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 
-/// Does not write to `storage` if the handler is current, so that a full disk does not prevent a takeover.
-pub(super) fn install(storage: &Path, runtime: &Path) -> io::Result<()> {
+/// Returns the handler's path. Does not write to `storage` if the handler is current, so that a full disk does not prevent
+/// a takeover.
+pub(super) fn install(storage: &Path, runtime: &Path) -> io::Result<PathBuf> {
     install_as(Path::new(PARAMETER), storage, runtime)
 }
 
-fn install_as(parameter: &Path, storage: &Path, runtime: &Path) -> io::Result<()> {
+fn install_as(parameter: &Path, storage: &Path, runtime: &Path) -> io::Result<PathBuf> {
     // The runtime directory is usually mounted with `noexec`.
     let path = storage.join("handler");
     let script = include_str!("handler.sh").replace("@RUNTIME@", &runtime.to_string_lossy());
@@ -31,7 +32,7 @@ fn install_as(parameter: &Path, storage: &Path, runtime: &Path) -> io::Result<()
         write_atomic(&runtime.join("previous-handler"), current.as_bytes(), 0o600, Durability::Unsynced)?;
         fs::write(parameter, path.as_os_str().as_encoded_bytes())?;
     }
-    Ok(())
+    Ok(path)
 }
 
 #[cfg(test)]

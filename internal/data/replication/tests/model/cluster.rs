@@ -40,6 +40,8 @@ pub(crate) enum Event {
     PingTimeout(usize),
     PowerFailure(usize),
     DiskFailure(usize),
+    /// The host boots without the volume's files.
+    FilesLost(usize),
     Restore {
         host: usize,
         was_alone: bool,
@@ -115,6 +117,11 @@ impl Cluster {
             Event::DiskFailure(host) => {
                 self.hosts.fail_disk(host);
                 self.damaged = Some(host);
+            }
+            Event::FilesLost(host) => {
+                self.restart_agent(host);
+                self.hosts.fail_power(host);
+                (self.hosts.hosts[host].files, self.damaged) = (None, Some(host));
             }
             Event::Restore { host, was_alone } => {
                 self.hosts.restore(host, was_alone);

@@ -1,7 +1,9 @@
 //! Models the hosts and DRBD 8.4, after `drbd_state.c`, `drbd_receiver.c` and `drbd_nl.c` in Linux 6.1.
 //!
 //! The model has no blocks. It tracks only whether a copy lacks an acknowledged write, so it is finite without a limit
-//! on the number of writes. DRBD's metadata changes together with its state, unless the disk has failed.
+//! on the number of writes. DRBD's metadata changes together with its state, unless the disk has failed. The exchange of
+//! bitmaps is part of connecting, and a connected peer learns of a disk failure before the next write is acknowledged.
+//! The kernel does not guarantee the latter (docs/adr/0042).
 
 use jaco_replication::{Action, Connection, Device, Disk, Local, LocalCopy, Workload};
 use jaco_types::AttachmentId;
@@ -266,10 +268,10 @@ impl Hosts {
         let Some((first, second)) = self.hosts[a].device.zip(self.hosts[b].device) else { return };
         let is_waiting = first.connection == Connection::Connecting && second.connection == Connection::Connecting;
         let is_authenticated = first.link == second.link || self.removed == Some(Rule::ConnectionNamesAttachment);
-        if !is_waiting || !is_authenticated {
+        if !is_waiting {
             return;
         }
-        let Ok(resync) = self.negotiate(a, b) else {
+        let Some(resync) = self.negotiate(a, b).ok().filter(|_| is_authenticated) else {
             return [a, b].into_iter().for_each(|host| self.lose_connection(host, Connection::StandAlone));
         };
         for (host, peer) in [(a, second), (b, first)] {

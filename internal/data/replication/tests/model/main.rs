@@ -28,7 +28,7 @@ struct Faults {
     late_commits: bool,
     /// Whether disks fail. The second copy's disk does not fail until the first has been repaired.
     disks: bool,
-    /// Whether hosts are restored from snapshots, with the same limit.
+    /// Whether hosts are restored from snapshots or lose their files, with the same limit.
     restores: bool,
     /// Whether the standby may be replaced. Its host also plays the new standby, with whatever the old one left behind.
     /// A third host would make the model too large.
@@ -83,6 +83,7 @@ impl Model for Faults {
             let has_data = cluster.pair.primary.content != CopyContent::New;
             if self.restores && has_data && (is_redundant || !self.checks_recovery) {
                 events.extend([false, true].map(|was_alone| Event::Restore { host, was_alone }));
+                events.push(Event::FilesLost(host));
             }
         }
     }
@@ -126,11 +127,11 @@ fn primary_status(cluster: &Cluster) -> Option<Status> {
     cluster.status(cluster.pair.primary.node.0 as usize, Advice::default())
 }
 
-/// An operator is needed only if the primary was restored, and the standby lost its attachment before it could take over.
+/// An operator is needed only if the primary's copy is gone, and the standby lost its attachment before it could take over.
 fn recovers(cluster: &Cluster) -> bool {
     settle(cluster, None).is_some_and(|end| match primary_status(&end) {
         Some(Status::Serving) => end.pair.state.is_in_sync(),
-        status => status == Some(Status::Restored),
+        status => matches!(status, Some(Status::Restored | Status::Missing)),
     })
 }
 
