@@ -35,7 +35,7 @@ struct Contacts {
 }
 
 impl Arbiter {
-    pub(crate) async fn open(directory: &Path) -> anyhow::Result<Arc<Arbiter>> {
+    pub(crate) async fn open(directory: &Path, is_sync: bool) -> anyhow::Result<Arc<Arbiter>> {
         let store = ReplicatedStore::open(Options::new(directory, NodeId(3))).await?;
         let mut records = Transaction::new("test");
         for node in NODES {
@@ -44,14 +44,7 @@ impl Arbiter {
             records.put(MeshPeer { address, node, public_key: String::new(), port: 51820, host_routes: Vec::new() });
         }
         let pair = Pair::new(NODES[0], NODES[1]);
-        records.put(ReplicatedVolume {
-            volume: VOLUME.into(),
-            id: 1,
-            number: 0,
-            size: VOLUME_SIZE,
-            is_sync: false,
-            pair,
-        });
+        records.put(ReplicatedVolume { volume: VOLUME.into(), id: 1, number: 0, size: VOLUME_SIZE, is_sync, pair });
         store.initialize(cluster_meta(), records).await?;
         Ok(Arc::new(Arbiter { store, contacts: Mutex::default() }))
     }

@@ -53,7 +53,9 @@ impl Bed {
     pub(crate) async fn new(directory: &Path, database: &'static str) -> anyhow::Result<Bed> {
         let store_directory = directory.join("store");
         std::fs::create_dir(&store_directory)?;
-        let arbiter = Arbiter::open(&store_directory).await?;
+        // By default, SQLite commits by deleting its journal, and does not sync the deletion. Without `sync`, it loses its
+        // last commit in a power failure, even on a plain disk.
+        let arbiter = Arbiter::open(&store_directory, database == "sqlite").await?;
         let server = JoinSet::from_iter([Arc::clone(&arbiter).serve()]);
         let machines = [Machine::new(directory, NODES[0]).await?, Machine::new(directory, NODES[1]).await?];
         Ok(Bed {

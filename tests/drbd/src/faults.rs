@@ -101,8 +101,8 @@ impl Fault {
             Fault::StandbyPaused => pause(bed, standby, primary).await,
             Fault::PrimaryDisk => fail_disk(bed, primary, standby).await,
             Fault::StandbyDisk => fail_disk(bed, standby, primary).await,
-            Fault::PrimaryRestored => restore(bed, primary, roles).await,
-            Fault::StandbyRestored => restore(bed, standby, roles).await,
+            Fault::PrimaryRestored => restore(bed, primary).await,
+            Fault::StandbyRestored => restore(bed, standby).await,
             Fault::AgentKilledInTakeover => kill_agent_in_takeover(bed, roles).await,
             Fault::PrimaryPowerInResync => fail_power_in_resync(bed, primary, roles).await,
             Fault::StandbyPowerInResync => fail_power_in_resync(bed, standby, roles).await,
@@ -172,9 +172,9 @@ async fn fail_disk(bed: &mut Bed, victim: NodeId, survivor: NodeId) -> anyhow::R
 }
 
 /// Both copies receive rows after the snapshot, so DRBD's bitmap does not show that the snapshot lacks them.
-async fn restore(bed: &mut Bed, victim: NodeId, roles: Roles) -> anyhow::Result<()> {
+async fn restore(bed: &mut Bed, victim: NodeId) -> anyhow::Result<()> {
     bed.machine(victim).take_snapshot().await?;
-    bed.wait_for_writes(roles.primary).await?;
+    bed.check_recovered().await?;
     bed.machine(victim).restore_snapshot().await?;
     bed.arbiter.mark_restored(victim).await?;
     bed.power_on(victim)

@@ -65,6 +65,7 @@ pub(crate) async fn run(bed: &mut Bed, duration: Duration) -> anyhow::Result<()>
             format!("{scanned} pages scanned, {} MiB written, {oom_kills} OOM kills", written >> 10)
         });
         println!("  minute {minutes}: {rows} rows; {}; never disconnected: {is_unchanged}", machines.join("; "));
+        ensure!(rows > 0, "the database has stopped acknowledging rows");
     }
     for machine in &bed.machines {
         machine.shell("rm /hog/file; ! dmesg | grep -A 30 'blocked for more than'").await?;
