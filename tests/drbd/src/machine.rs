@@ -51,8 +51,9 @@ impl Machine {
     pub(crate) fn power_on(&mut self, database: &str) -> anyhow::Result<()> {
         let n = self.node.0;
         // The cloud kernel has NVMe and ext4 built in, so it needs no initramfs. Changes to the root are discarded.
+        // If only one CPU is possible, QEMU 7 omits the guest's memory barriers, and a virtio queue can stall forever.
         let options = format!(
-            "-m 384 -cpu qemu64,+rdrand -display none -no-reboot -kernel vmlinuz -monitor stdio \
+            "-m 384 -smp 1,maxcpus=2 -cpu qemu64,+rdrand -display none -no-reboot -kernel vmlinuz -monitor stdio \
              -chardev file,id=console,path=console{n},append=on -serial chardev:console \
              -drive file=root.img,format=raw,if=none,id=root,snapshot=on -device nvme,serial=root,drive=root \
              -drive file=test.img,format=raw,if=none,id=test,readonly=on -device virtio-blk-pci,drive=test \
