@@ -52,6 +52,7 @@ fn smallest(path: &[&str]) -> Value {
         ["services" | "jobs", ITEM] => json!({"name": "web"}),
         ["services", ITEM, "autoscale"] => json!({"max": 1}),
         ["services", ITEM, "probe"] => json!({"http": "/"}),
+        ["volumes", _] => json!({"copies": 1}),
         _ => json!({}),
     }
 }

@@ -10,7 +10,7 @@ use anyhow::Context;
 use jaco_consensus::{Options, ReplicatedStore};
 use jaco_state::{Store, Transaction, commit, write_snapshot};
 use jaco_testkit::{cluster_meta, ready_node};
-use jaco_types::{MeshPeer, NodeId, NodeOperation, NodeOperationKind, NodeState, NodeStatus, Pair, ReplicatedVolume};
+use jaco_types::{MeshPeer, NodeId, NodeState, NodeStatus, Pair, ReplicatedVolume, VolumeCopy};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -44,7 +44,8 @@ impl Arbiter {
             records.put(MeshPeer { address, node, public_key: String::new(), port: 51820, host_routes: Vec::new() });
         }
         let pair = Pair::new(NODES[0], NODES[1]);
-        records.put(ReplicatedVolume { volume: VOLUME.into(), id: 1, number: 0, size: VOLUME_SIZE, is_sync, pair });
+        let volume = VolumeCopy::new("db".into(), NODES[0], "shop".parse()?, "db".into());
+        records.put(ReplicatedVolume { is_sync, ..ReplicatedVolume::new(0, &volume, VOLUME_SIZE, pair) });
         store.initialize(cluster_meta(), records).await?;
         Ok(Arc::new(Arbiter { store, contacts: Mutex::default() }))
     }
@@ -110,39 +111,20 @@ impl Arbiter {
         self.contacts().cut_off = nodes.iter().copied().collect();
     }
 
-    pub(crate) async fn drain(&self, node: NodeId) -> anyhow::Result<()> {
-        let (force, requested_by, requested_at_ms, replicas, migrated, dropped, timed_out, is_reboot) =
-            Default::default();
-        let kind = NodeOperationKind::Drain;
-        let operation = NodeOperation {
-            node,
-            kind,
-            force,
-            requested_by,
-            requested_at_ms,
-            replicas,
-            migrated,
-            dropped,
-            timed_out,
-            is_reboot,
-        };
-        self.write(|transaction| transaction.put(operation)).await.map(drop)
-    }
-
-    pub(crate) async fn end_drain(&self, node: NodeId) -> anyhow::Result<()> {
-        self.write(|transaction| transaction.delete::<NodeOperation>(node.to_string())).await.map(drop)
+    pub(crate) async fn update(&self, change: impl Fn(&mut ReplicatedVolume)) -> anyhow::Result<()> {
+        loop {
+            let view = self.store.view();
+            let mut record = view.get::<ReplicatedVolume>(VOLUME).context("there is no volume")?.clone();
+            change(&mut record);
+            let version = view.version::<ReplicatedVolume>(VOLUME);
+            if self.write(|t| t.check_unchanged::<ReplicatedVolume>(VOLUME, version).put(record)).await? {
+                return Ok(());
+            }
+        }
     }
 
     /// Records what a node finds out from its sequence number when it starts.
     pub(crate) async fn mark_restored(&self, node: NodeId) -> anyhow::Result<()> {
-        loop {
-            let view = self.store.view();
-            let record = view.get::<ReplicatedVolume>(VOLUME).context("there is no volume")?;
-            let marked = ReplicatedVolume { pair: record.pair.after_restore_of(node), ..record.clone() };
-            let version = view.version::<ReplicatedVolume>(VOLUME);
-            if self.write(|t| t.check_unchanged::<ReplicatedVolume>(VOLUME, version).put(marked)).await? {
-                return Ok(());
-            }
-        }
+        self.update(|record| record.pair = record.pair.after_restore_of(node)).await
     }
 }

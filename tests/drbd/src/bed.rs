@@ -20,11 +20,11 @@ const CLIENTS: usize = 2;
 /// Shows that both disks are up to date, and that no resync or comparison is running.
 const IS_HEALTHY: &str = "grep -q 'cs:Connected.*UpToDate/UpToDate C r' /proc/drbd";
 const COMPARE: &str = "
-    fsfreeze --freeze /run/jaco-replication/mounts/*
+    fsfreeze --freeze /run/jaco-volumes/mounts/*
     dmesg --clear
     drbdsetup verify 100000 --start=0
     until dmesg | grep -q 'Online verify .*done'; do sleep 1; done
-    fsfreeze --unfreeze /run/jaco-replication/mounts/*
+    fsfreeze --unfreeze /run/jaco-volumes/mounts/*
     cat /proc/drbd
     grep -q oos:0 /proc/drbd
 ";
@@ -86,7 +86,7 @@ impl Bed {
         let before = [flushes(&self.machines[0]).await?, flushes(&self.machines[1]).await?];
         // These writes are sequential and not synced, and far outnumber those of the clients.
         let write =
-            format!("cd /run/jaco-replication/mounts/*; dd if=/dev/zero of=probe bs=4k count={WRITES} oflag=direct");
+            format!("cd /run/jaco-volumes/mounts/*; dd if=/dev/zero of=probe bs=4k count={WRITES} oflag=direct");
         self.machine(self.arbiter.pair()?.primary.node).shell(&write).await?;
         for (machine, before) in self.machines.iter().zip(before) {
             let count = flushes(machine).await? - before;

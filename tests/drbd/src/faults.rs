@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_types::{NodeId, PairState};
+use jaco_types::{NodeId, PairRequest, PairState};
 use tokio::time::sleep;
 
 use crate::bed::{Bed, eventually};
@@ -107,9 +107,9 @@ impl Fault {
             Fault::PrimaryPowerInResync => fail_power_in_resync(bed, primary, roles).await,
             Fault::StandbyPowerInResync => fail_power_in_resync(bed, standby, roles).await,
             Fault::Switchover => {
-                bed.arbiter.drain(primary).await?;
+                bed.arbiter.update(|record| record.request = Some(PairRequest::SwitchOver(standby))).await?;
                 bed.wait_for_writes(standby).await?;
-                bed.arbiter.end_drain(primary).await
+                bed.arbiter.update(|record| record.request = None).await
             }
         }
     }
@@ -183,7 +183,7 @@ async fn restore(bed: &mut Bed, victim: NodeId) -> anyhow::Result<()> {
 /// The agent is killed right after its commit, and again while it mounts the volume or starts the database.
 async fn kill_agent_in_takeover(bed: &mut Bed, roles: Roles) -> anyhow::Result<()> {
     bed.machine(roles.primary).power_off().await?;
-    let script = "until [ -e /run/jaco-replication/*/promoting ] || grep -q ro:Primary /proc/drbd; do sleep 0.02; done
+    let script = "until [ -e /run/jaco-volumes/*/promoting ] || grep -q ro:Primary /proc/drbd; do sleep 0.02; done
                   pkill -KILL jaco-drbd-lab
                   until grep -q drbd /proc/mounts; do sleep 0.02; done
                   pkill -KILL jaco-drbd-lab || true";
@@ -196,8 +196,7 @@ async fn kill_agent_in_takeover(bed: &mut Bed, roles: Roles) -> anyhow::Result<(
 async fn fail_power_in_resync(bed: &mut Bed, victim: NodeId, roles: Roles) -> anyhow::Result<()> {
     bed.set_partitioned(true).await?;
     bed.wait_for_writes(roles.primary).await?;
-    let fill =
-        "dd if=/dev/urandom of=$(echo /run/jaco-replication/mounts/*)/filler bs=1M count=48 conv=fsync status=none";
+    let fill = "dd if=/dev/urandom of=$(echo /run/jaco-volumes/mounts/*)/filler bs=1M count=48 conv=fsync status=none";
     bed.machine(roles.primary).shell(fill).await?;
     bed.set_partitioned(false).await?;
     bed.machine(roles.standby).shell("until grep -q SyncTarget /proc/drbd; do sleep 0.1; done").await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, bail};
-use jaco_replication::{Agent, Containers, Drbd, Resource, Workload};
+use jaco_replication::{Agent, Containers, Drbd, Resource, Storage, Workload, helper};
 use jaco_state::{
     BoxFuture, Check, Commit, MemoryStore, ProposeError, Store, SystemClock, Transaction, View, Write, read_snapshot,
 };
@@ -14,7 +14,7 @@ use jaco_testkit::{AsStore, StoreWrapper};
 use jaco_types::{Entity, NodeId, ReplicatedVolume};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixListener};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
@@ -29,13 +29,28 @@ pub(crate) async fn run(node: NodeId, database: &str) -> anyhow::Result<()> {
     let store = Arc::new(AsStore(RemoteStore { node, local: MemoryStore::new(Arc::new(SystemClock::default())) }));
     let view = store.linearizable_view().await?;
     let resource = Resource::new(&view, view.get::<ReplicatedVolume>(VOLUME).context("there is no volume")?, node);
-    let driver = Arc::new(Drbd::new(Path::new("/disk"), Path::new("/run/jaco-replication")));
+    // The helper runs in this process, so that one signal stops or kills both.
+    let socket = PathBuf::from(format!("/run/replication-{}.sock", std::process::id()));
+    let helper = helper::serve(UnixListener::bind(&socket)?, Arc::new(Drbd::new(Path::new("/disk"))), Duration::MAX);
+    let driver = Arc::new(helper::Client { socket });
     let containers = Arc::new(Cgroup {
         database: database.to_owned(),
-        directory: driver.data_directory(&resource),
+        directory: resource.data_directory(),
         order: Mutex::new(Order::Stop),
     });
-    let agent = Agent { node, volume: VOLUME.to_owned(), store: store.clone(), driver, containers: containers.clone() };
+    let (key, health) = (VOLUME.to_owned(), Default::default());
+    let agent =
+        Agent { node, key, store: store.clone(), driver: driver.clone(), containers: containers.clone(), health };
+    let maintain = async {
+        loop {
+            sleep(Duration::from_secs(2)).await;
+            let view = store.view();
+            let Some(record) = view.get::<ReplicatedVolume>(VOLUME) else { continue };
+            if let Err(error) = driver.maintain(&Resource::new(&view, record, node)).await {
+                tracing::warn!(%error, "cannot maintain the copy");
+            }
+        }
+    };
     let send_heartbeats = async {
         loop {
             let _response =
@@ -45,7 +60,9 @@ pub(crate) async fn run(node: NodeId, database: &str) -> anyhow::Result<()> {
     tokio::select! {
         () = agent.run() => bail!("the volume was deleted"),
         result = containers.supervise() => result,
+        result = helper => Ok(result?),
         never = send_heartbeats => never,
+        never = maintain => never,
     }
 }
 

@@ -20,7 +20,7 @@ const START: &str = r#"
     dd if=/dev/zero of=/hog/file bs=1M count=$(awk '/MemAvailable/ { print int($2 / 1024) - 40 }' /proc/meminfo) status=none
     sysctl -q vm.dirty_ratio=80 vm.dirty_background_ratio=60 vm.watermark_scale_factor=1
     while [ -e /hog/file ]; do
-        directory=$(echo /run/jaco-replication/mounts/*/data)
+        directory=$(echo /run/jaco-volumes/mounts/*/data)
         [ -d "$directory" ] || directory=/disk
         dd if=/dev/zero of="$directory/churn" bs=4M count=24 conv=notrunc status=none || sleep 1
     done &>/dev/null &

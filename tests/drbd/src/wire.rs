@@ -5,7 +5,8 @@ use jaco_types::{NodeId, ReplicatedVolume};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const ARBITER: &str = "10.96.0.254:7000";
-pub(crate) const VOLUME: &str = "db";
+/// The key of the only record.
+pub(crate) const VOLUME: &str = "0";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {

@@ -150,6 +150,7 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
         secrets: Default::default(),
         paths_to_make: Default::default(),
         preview_rules: None,
+        replication: Default::default(),
         preview: None,
     }
 }

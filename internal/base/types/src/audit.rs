@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 95] = [
+pub const AUDIT_TYPES: [&str; 96] = [
     "apply",
     "delete",
     "rollback",
@@ -67,6 +67,7 @@ pub const AUDIT_TYPES: [&str; 95] = [
     "volume_move",
     "volume_remove",
     "volume_start_empty",
+    "volume_takeover",
     "volume_use",
     "rollout_paused",
     "rollout_resumed",

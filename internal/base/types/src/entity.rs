@@ -66,7 +66,9 @@ pub use replica::{
     Endpoint, FailureHistory, LastEnding, OutgoingContainer, ReplaceOrder, ReplicaDesired, ReplicaIndex,
     ReplicaObserved, ReplicaRole, StateChange,
 };
-pub use replicated_volume::{AttachmentId, CopyContent, Pair, PairMember, PairState, ReplicatedVolume};
+pub use replicated_volume::{
+    AttachmentId, CopyContent, Pair, PairMember, PairRequest, PairState, ReplicatedVolume, ReplicationPhase,
+};
 pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollout, VerificationState, service_key};
 pub use rules::{Component, KindRules, Visibility};
 pub use sandbox::Sandbox;

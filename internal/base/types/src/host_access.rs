@@ -325,6 +325,7 @@ pub fn host_access(
         secrets: _,
         paths_to_make: _,
         preview_rules: _,
+        replication: _,
         preview: _,
     } = deployment;
     // Each network is an isolated bridge, and routes go through the ingress. Only a static subnet changes the hosts'

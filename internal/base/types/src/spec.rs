@@ -40,7 +40,8 @@ pub use context::{
 };
 pub use deployment::{
     Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, ImageSource, JoinedNetwork, Placement,
-    Protocol, PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, Templates, is_ingress_port,
+    Protocol, PublishedPort, PullPolicy, Replication, Reschedule, ServiceSpec, StoppedService, Templates,
+    is_ingress_port,
 };
 pub use files::{
     MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,

@@ -8,8 +8,8 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use jaco_types::{
     CLUSTER_KEY, ClusterMeta, CustomCertificate, DashboardSite, Deployment, DeploymentName, DeploymentRevision,
-    DeploymentSpec, Domain, Job, JobSpec, Node, NodeId, NodeState, NodeStatus, Placeholder, ReplicaDesired, Route,
-    RouteTls, ServiceName, Stored, VolumeCopy,
+    DeploymentSpec, Domain, Job, JobSpec, Node, NodeId, NodeState, NodeStatus, PairState, Placeholder, ReplicaDesired,
+    ReplicatedVolume, ReplicationPhase, Route, RouteTls, ServiceName, Stored, VolumeCopy,
 };
 
 use crate::audit::{AuditLog, AuditRecord};
@@ -317,6 +317,26 @@ impl View {
     /// Returns the copy of a volume on a node.
     pub fn copy_on(&self, volume: &str, node: NodeId) -> Option<&VolumeCopy> {
         self.get(&VolumeCopy::key_of(volume, node))
+    }
+
+    /// Returns the replication record of the volume with this Docker name, unless replication has ended.
+    pub fn replicated(&self, volume: &str) -> Option<&ReplicatedVolume> {
+        let mut records = self.list::<ReplicatedVolume>();
+        records.find(|record| record.volume == volume && record.phase != ReplicationPhase::Removed)
+    }
+
+    /// Returns the only node on which containers can use a volume, if its data is replicated.
+    pub fn primary_of(&self, volume: &str) -> Option<NodeId> {
+        self.replicated(volume).filter(|record| record.holds_data()).map(|record| record.pair.primary.node)
+    }
+
+    /// Whether connections to a node's containers should be reset. A standby takes over long before the node is marked
+    /// as down.
+    pub fn is_abandoned(&self, status: &NodeStatus) -> bool {
+        let is_left_behind = |record: &ReplicatedVolume| {
+            record.holds_data() && record.pair.standby.node == status.id && record.pair.state == PairState::Alone
+        };
+        status.is_down_or_evicted() || (status.is_unresponsive() && self.list().any(is_left_behind))
     }
 
     /// Returns whether another copy has superseded the one on this node.

@@ -1,7 +1,7 @@
 //! Derives the [`Advice`] for a node from the cluster state. Performs no I/O.
 
 use jaco_state::View;
-use jaco_types::{NodeId, NodeOperation, NodeStatus, Pair};
+use jaco_types::{NodeId, NodeOperation, NodeStatus, Pair, PairRequest, ReplicatedVolume};
 
 use crate::protocol::Advice;
 
@@ -10,16 +10,24 @@ pub(crate) fn peer_of(pair: Pair, node: NodeId) -> NodeId {
     if pair.primary.node == node { pair.standby.node } else { pair.primary.node }
 }
 
-pub(crate) fn advice(view: &View, pair: Pair, node: NodeId) -> Advice {
-    let peer = peer_of(pair, node);
+pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, is_shutting_down: bool) -> Advice {
+    let peer = peer_of(record.pair, node);
     let status = |node: NodeId| view.get::<NodeStatus>(&node.to_string());
     let is_draining = |node: NodeId| view.get::<NodeOperation>(&node.to_string()).is_some();
     let can_receive = |node: NodeId| status(node).is_some_and(NodeStatus::is_healthy) && !is_draining(node);
+    let is_replacement = |node: &NodeId| !record.has_role(*node) && !record.diverged.contains(node);
+    let (is_requested, replacement) = match record.request {
+        Some(PairRequest::SwitchOver(to)) => (to == peer, None),
+        Some(PairRequest::ReplaceStandby(with)) => (false, Some(with).filter(is_replacement)),
+        None => (false, None),
+    };
     Advice {
         // A removed node has no status.
         is_peer_down: status(peer).is_none_or(NodeStatus::is_unresponsive),
-        should_hand_over: is_draining(node) && can_receive(peer),
-        should_take_over: status(peer).is_some_and(NodeStatus::is_being_evicted) && can_receive(node),
-        replacement: None,
+        should_hand_over: (is_requested || is_shutting_down) && record.holds_data() && can_receive(peer),
+        should_take_over: status(peer).is_some_and(NodeStatus::is_being_evicted)
+            && record.holds_data()
+            && can_receive(node),
+        replacement,
     }
 }

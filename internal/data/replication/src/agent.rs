@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::{Store, Transaction, View, commit};
-use jaco_types::{Actor, NodeId, Pair, ReplicatedVolume};
+use jaco_types::{Actor, NodeId, Pair, ReplicatedVolume, ReplicationPhase};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::advice::advice;
 use crate::driver::{Containers, Driver, Resource};
-use crate::local::{Action, Local, LocalCopy};
+use crate::local::{Action, Local, LocalCopy, Workload};
 use crate::protocol::{Status, Step, action_without_quorum, next_step};
 
 #[cfg(test)]
@@ -31,13 +32,24 @@ pub struct Agent {
     /// This node.
     pub node: NodeId,
     /// The key of the volume's record.
-    pub volume: String,
+    pub key: String,
     /// The cluster state.
     pub store: Arc<dyn Store>,
     /// This node's copy.
     pub driver: Arc<dyn Driver>,
     /// The containers that use the volume.
     pub containers: Arc<dyn Containers>,
+    /// Updated by the agent.
+    pub health: watch::Sender<Health>,
+}
+
+/// What an agent tells operators.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Why it has nothing to do. `None` while it has.
+    pub status: Option<Status>,
+    /// Why its latest step has failed.
+    pub error: Option<String>,
 }
 
 /// What an agent remembers between passes. Losing it only delays a step or repeats a log line.
@@ -74,11 +86,32 @@ impl Agent {
         }
     }
 
+    fn name(&self) -> String {
+        self.store.view().get(&self.key).map(ReplicatedVolume::name).unwrap_or_default()
+    }
+
+    fn set_health(&self, change: impl FnOnce(&mut Health)) {
+        self.health.send_if_modified(|health| {
+            let before = health.clone();
+            change(health);
+            *health != before
+        });
+    }
+
     async fn follow_record(&self) {
         let mut memory = Memory::default();
-        while self.store.view().get::<ReplicatedVolume>(&self.volume).is_some() {
+        let has_role = || self.store.view().get(&self.key).map(|record: &ReplicatedVolume| record.has_role(self.node));
+        while let Some(has_role) = has_role() {
+            if !has_role && self.health.borrow().status == Some(Status::Unused) {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
             let step = self.pass(&mut memory).await.unwrap_or_else(|error| {
-                tracing::warn!(volume = self.volume, %error, "cannot read the state of the replicated volume");
+                let error = Some(error.to_string());
+                if self.health.borrow().error != error {
+                    tracing::warn!(volume = self.name(), error, "cannot read the state of the replicated volume");
+                }
+                self.set_health(|health| *health = Health { status: None, error });
                 None
             });
             let is_repeated = std::mem::replace(&mut memory.last_step, step) == step;
@@ -93,9 +126,10 @@ impl Agent {
         loop {
             sleep(FLUSH_INTERVAL).await;
             let view = self.store.view();
-            let Some(record) = view.get::<ReplicatedVolume>(&self.volume) else { continue };
+            let is_primary = |record: &&ReplicatedVolume| record.pair.primary.node == self.node;
+            let Some(record) = view.get(&self.key).filter(is_primary) else { continue };
             if let Err(error) = self.driver.flush(&Resource::new(&view, record, self.node)).await {
-                tracing::warn!(volume = self.volume, %error, "cannot flush the replicated volume");
+                tracing::warn!(volume = self.name(), %error, "cannot flush the replicated volume");
             }
         }
     }
@@ -135,22 +169,33 @@ impl Agent {
     }
 
     async fn decide(&self, view: View) -> io::Result<Option<Decision>> {
-        let Some(record) = view.get::<ReplicatedVolume>(&self.volume).cloned() else { return Ok(None) };
+        let Some(record) = view.get::<ReplicatedVolume>(&self.key).cloned() else { return Ok(None) };
         let resource = Resource::new(&view, &record, self.node);
         let local = self.observe(&resource).await?;
-        let step = next_step(record.pair, self.node, local, advice(&view, record.pair, self.node));
+        let nobody = Pair::new(ReplicatedVolume::NO_NODE, ReplicatedVolume::NO_NODE);
+        let pair = if record.phase == ReplicationPhase::Removed { nobody } else { record.pair };
+        let advice = advice(&view, &record, self.node, self.containers.is_shutting_down());
+        let step = next_step(pair, self.node, local, advice);
         Ok(Some(Decision { view, record, resource, local, step }))
     }
 
     async fn observe(&self, resource: &Resource) -> io::Result<Local> {
-        Ok(Local { copy: self.driver.observe(resource).await?, workload: self.containers.workload() })
+        let copy = self.driver.observe(resource).await?;
+        // Only a promoted device can be open, so a standby does not depend on Docker to know that.
+        let is_promoted = matches!(copy, LocalCopy::Attached(device) if device.is_promoted);
+        let workload = Some(self.containers.workload()).filter(|own| is_promoted || *own == Workload::Allowed);
+        Ok(Local { copy, workload: workload.unwrap_or(Workload::Gone) })
     }
 
     fn is_due(&self, step: Step, memory: &mut Memory) -> bool {
+        self.set_health(|health| match step {
+            Step::Wait(status) => *health = Health { status: Some(status), error: None },
+            Step::Act(_) | Step::Commit(..) => health.status = None,
+        });
         match step {
             Step::Wait(status) => {
                 if memory.status.replace(status) != Some(status) {
-                    tracing::info!(volume = self.volume, ?status, "the replicated volume has a new status");
+                    tracing::info!(volume = self.name(), ?status, "the replicated volume has a new status");
                 }
                 false
             }
@@ -166,18 +211,18 @@ impl Agent {
     async fn commit(&self, decision: &Decision, pair: Pair) -> bool {
         let mut transaction = Transaction::new(Actor::System);
         transaction
-            .check_unchanged::<ReplicatedVolume>(&self.volume, decision.view.version::<ReplicatedVolume>(&self.volume))
+            .check_unchanged::<ReplicatedVolume>(&self.key, decision.view.version::<ReplicatedVolume>(&self.key))
             .put(ReplicatedVolume { pair, ..decision.record.clone() });
         let is_committed = matches!(timeout(STORE_TIMEOUT, commit(&*self.store, transaction)).await, Ok(Ok(true)));
         if is_committed && pair != decision.record.pair {
             let (primary, state) = (pair.primary.node, pair.state);
-            tracing::info!(volume = self.volume, %primary, ?state, "changed the state of the replicated volume");
+            tracing::info!(volume = self.name(), %primary, ?state, "changed the state of the replicated volume");
         }
         is_committed
     }
 
     async fn perform(&self, resource: &Resource, action: Action, memory: &mut Memory) {
-        tracing::debug!(volume = self.volume, ?action, "changing the replicated volume");
+        tracing::debug!(volume = self.name(), ?action, "changing the replicated volume");
         let result = match action {
             Action::Start => {
                 self.containers.start();
@@ -201,7 +246,8 @@ impl Agent {
         };
         let previous = memory.failure.take_if(|failure| failure.action == action);
         if let Err(error) = result {
-            tracing::warn!(volume = self.volume, ?action, %error, "cannot change the replicated volume");
+            tracing::warn!(volume = self.name(), ?action, %error, "cannot change the replicated volume");
+            self.set_health(|health| health.error = Some(error.to_string()));
             let backoff = previous.map_or(MIN_BACKOFF, |failure| MAX_BACKOFF.min(failure.backoff * 2));
             memory.failure = Some(Failure { action, backoff, retry_at: Instant::now() + backoff });
         }

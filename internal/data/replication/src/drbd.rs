@@ -3,6 +3,7 @@
 //! ```text
 //! STORAGE/NAME/data            the copy: a plain ext4 image, with the volume's files in /data
 //! STORAGE/NAME/metadata        DRBD's external metadata
+//! STORAGE/NAME/verification    the latest comparison with the other copy
 //! STORAGE/handler              the program that the kernel calls
 //! RUNTIME/MINOR/attachment     exists while the device may; lost in a reboot
 //! RUNTIME/MINOR/promoting      lets the handler confirm that the peer is fenced
@@ -15,13 +16,16 @@ mod attachment;
 mod command;
 mod files;
 mod handler;
+mod maintenance;
 mod mount;
+mod requirements;
 mod status;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
-use jaco_fs::if_present;
+use jaco_fs::{Durability, if_present, write_atomic};
 use jaco_state::BoxFuture;
 use jaco_types::AttachmentId;
 
@@ -29,11 +33,14 @@ use self::attachment::{Attachment, Link};
 use self::command::{check_idle, run, run_exclusively};
 use self::files::Files;
 use self::mount::Mounter;
-use self::status::KernelState;
-use crate::driver::{Driver, Resource};
-use crate::local::{Action, Device, LocalCopy};
+use self::status::{KernelState, PROC_DRBD};
+use crate::driver::{Driver, RUNTIME, Resource};
+use crate::local::{Action, Connection, Device, LocalCopy};
+use crate::storage::{Report, Storage};
 
-const PROC_DRBD: &str = "/proc/drbd";
+/// The file in the volume's file system that has the caller's metadata.
+const CALLER_METADATA: &str = "state";
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A primary without its peer holds all I/O until it is resumed. So does one whose own disk has failed too, because the
 /// kernel would otherwise acknowledge held writes that only the failed disk has.
@@ -61,27 +68,17 @@ const CONNECTION_OPTIONS: &[&str] = &[
     "--verify-alg=sha256",
 ];
 
-/// The [`Driver`] for one volume. Needs root, and the host's mount namespace.
+/// The [`Storage`] that uses DRBD. Needs root, and the host's mount namespace. Calls that observe or change one copy must
+/// not overlap.
 pub struct Drbd {
     storage: PathBuf,
-    runtime: PathBuf,
     mounter: Mounter,
 }
 
 impl Drbd {
-    /// Creates a driver that stores the copy in `storage`. A reboot must empty `runtime`.
-    pub fn new(storage: &Path, runtime: &Path) -> Drbd {
-        Drbd { storage: storage.to_owned(), runtime: runtime.to_owned(), mounter: Mounter::default() }
-    }
-
-    /// Returns the directory with the volume's files. It exists only while the volume is mounted, so that no container
-    /// can start on an empty mount point, and it hides `lost+found`.
-    pub fn data_directory(&self, resource: &Resource) -> PathBuf {
-        self.mount_point(resource).join(files::DATA_DIRECTORY)
-    }
-
-    fn mount_point(&self, resource: &Resource) -> PathBuf {
-        self.runtime.join("mounts").join(&resource.name)
+    /// Creates a driver that stores the copies in this directory.
+    pub fn new(storage: &Path) -> Drbd {
+        Drbd { storage: storage.to_owned(), mounter: Mounter::default() }
     }
 
     fn files(&self, resource: &Resource) -> Files {
@@ -89,7 +86,7 @@ impl Drbd {
     }
 
     fn state_directory(&self, resource: &Resource) -> PathBuf {
-        self.runtime.join(resource.minor.to_string())
+        Path::new(RUNTIME).join(resource.minor.to_string())
     }
 
     fn local_copy(&self, resource: &Resource) -> io::Result<LocalCopy> {
@@ -109,7 +106,7 @@ impl Drbd {
             disk,
             peer_disk,
             is_suspended,
-            is_mounted: mount::is_mounted(&self.mount_point(resource))?,
+            is_mounted: mount::is_mounted(&resource.mount_point())?,
         }))
     }
 
@@ -122,7 +119,7 @@ impl Drbd {
             let minor = resource.minor;
             return Err(io::Error::other(format!("/dev/drbd{minor} belongs to another program; remove that device")));
         }
-        let handler = handler::install(&self.storage, &self.runtime)?;
+        let handler = handler::install(&self.storage, Path::new(RUNTIME))?;
         let files = self.files(resource);
         if reset {
             files.reset().await?;
@@ -147,7 +144,7 @@ impl Drbd {
 
     async fn connect(&self, resource: &Resource, id: AttachmentId, discard: bool) -> io::Result<()> {
         let addresses = resource.addresses.ok_or_else(|| io::Error::other("one of the nodes is not in the mesh"))?;
-        handler::install(&self.storage, &self.runtime)?;
+        handler::install(&self.storage, Path::new(RUNTIME))?;
         let attachment = Attachment { link: Some(Link { id, addresses }), ..self.attachment(resource)? };
         attachment.save(&self.state_directory(resource))?;
         let [local, remote] = addresses.map(|address| address.to_string());
@@ -167,7 +164,7 @@ impl Drbd {
     }
 
     async fn promote(&self, resource: &Resource) -> io::Result<()> {
-        handler::install(&self.storage, &self.runtime)?;
+        handler::install(&self.storage, Path::new(RUNTIME))?;
         let permit = self.state_directory(resource).join(handler::PERMIT);
         fs::write(&permit, "")?;
         let promoted = self.drbdsetup(resource, &["primary", &resource.minor.to_string()]).await;
@@ -177,6 +174,19 @@ impl Drbd {
     async fn detach(&self, resource: &Resource) -> io::Result<()> {
         self.drbdsetup(resource, &["down", &resource_name(resource)]).await?;
         fs::remove_dir_all(self.state_directory(resource))
+    }
+
+    /// A connected standby would mark its disk as outdated, and could then not be promoted even by an operator.
+    async fn take_down(&self, resource: &Resource) -> io::Result<()> {
+        if kernel_state(resource)?.is_some_and(|state| state.is_suspended) {
+            return Err(io::Error::other(format!("I/O on {} is suspended", resource.name)));
+        }
+        self.mounter.unmount_within(resource.mount_point(), UNMOUNT_TIMEOUT).await?;
+        if kernel_state(resource)?.is_some_and(|state| state.connection != Connection::StandAlone && !state.is_promoted)
+        {
+            self.disconnect(resource).await?;
+        }
+        self.detach(resource).await
     }
 
     async fn drbdsetup(&self, resource: &Resource, arguments: &[&str]) -> io::Result<()> {
@@ -199,8 +209,8 @@ impl Drbd {
             Action::Disconnect => self.disconnect(resource).await,
             Action::Promote => self.promote(resource).await,
             Action::Resume => self.drbdsetup(resource, &["resume-io", &minor]).await,
-            Action::Mount => self.mounter.mount(resource, self.mount_point(resource)).await,
-            Action::Unmount => self.mounter.unmount(self.mount_point(resource)).await,
+            Action::Mount => self.mounter.mount(resource).await,
+            Action::Unmount => self.mounter.unmount(resource.mount_point()).await,
             Action::Demote => self.drbdsetup(resource, &["secondary", &minor]).await,
             Action::Detach => self.detach(resource).await,
             Action::Start | Action::Stop | Action::Kill => Ok(()),
@@ -218,7 +228,47 @@ impl Driver for Drbd {
     }
 
     fn flush<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(self.mounter.flush(self.mount_point(resource)))
+        Box::pin(self.mounter.flush(resource.mount_point()))
+    }
+}
+
+impl Storage for Drbd {
+    fn probe(&self) -> BoxFuture<'_, io::Result<u64>> {
+        Box::pin(requirements::probe(&self.storage))
+    }
+
+    fn maintain<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<Report>> {
+        Box::pin(self.maintain_copy(resource))
+    }
+
+    fn read_metadata<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<Option<String>>> {
+        let read = |root: &Path| if_present(fs::read_to_string(root.join(CALLER_METADATA)));
+        Box::pin(self.mounter.while_mounted(resource.mount_point(), read))
+    }
+
+    fn write_metadata<'a>(&'a self, resource: &'a Resource, metadata: String) -> BoxFuture<'a, io::Result<()>> {
+        let write =
+            move |root: &Path| write_atomic(&root.join(CALLER_METADATA), metadata.as_bytes(), 0o600, Durability::Full);
+        Box::pin(self.mounter.while_mounted(resource.mount_point(), write))
+    }
+
+    fn delete<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            match self.local_copy(resource)? {
+                LocalCopy::Attached(_) => Err(io::Error::other("the copy is still attached")),
+                LocalCopy::Missing | LocalCopy::Detached => self.files(resource).delete().await,
+            }
+        })
+    }
+
+    fn detach_all(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let mut result = Ok(());
+            for resource in attachment::list(Path::new(RUNTIME))? {
+                result = result.and(self.take_down(&resource).await);
+            }
+            result
+        })
     }
 }
 

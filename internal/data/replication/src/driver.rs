@@ -2,9 +2,11 @@
 
 use std::io;
 use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
 
 use jaco_state::{BoxFuture, View};
 use jaco_types::{MeshPeer, NodeId, ReplicatedVolume};
+use serde::{Deserialize, Serialize};
 
 use crate::advice::peer_of;
 use crate::local::{Action, LocalCopy, Workload};
@@ -13,8 +15,13 @@ use crate::local::{Action, LocalCopy, Workload};
 const FIRST_MINOR: u32 = 100_000;
 const FIRST_PORT: u16 = 7800;
 
+/// The directory for mount points and other state that a reboot must delete.
+pub(crate) const RUNTIME: &str = "/run/jaco-volumes";
+/// The directory in the volume's file system that containers see.
+pub(crate) const DATA_DIRECTORY: &str = "data";
+
 /// The settings of a volume on one node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
     /// The name of the directory that stores the copy.
     pub name: String,
@@ -34,16 +41,39 @@ impl Resource {
         let port = FIRST_PORT + u16::from(volume.number);
         let address = |node| Some(SocketAddrV4::new(view.on_node::<MeshPeer>(node).next()?.address, port));
         Resource {
-            name: format!("{}-{:016x}", volume.volume, volume.id),
+            name: volume.copy_name(node),
             minor: FIRST_MINOR + u32::from(volume.number),
             size: volume.size,
             is_sync: volume.is_sync,
             addresses: address(node).zip(address(peer_of(volume.pair, node))).map(Into::into),
         }
     }
+
+    /// Returns where the volume is mounted on its primary.
+    pub fn mount_point(&self) -> PathBuf {
+        Path::new(RUNTIME).join("mounts").join(&self.name)
+    }
+
+    /// Returns the directory with the volume's files. It exists only while the volume is mounted, so that no container
+    /// can start on an empty mount point, and it hides `lost+found`.
+    pub fn data_directory(&self) -> PathBuf {
+        self.mount_point().join(DATA_DIRECTORY)
+    }
+
+    /// Whether a path is the [`Resource::data_directory`] of any volume.
+    pub fn is_data_directory(path: &Path) -> bool {
+        path.starts_with(RUNTIME)
+    }
+
+    /// Rejects settings that would make root change other files or devices.
+    pub(crate) fn validate(&self) -> io::Result<()> {
+        let is_own = (FIRST_MINOR..=FIRST_MINOR + u32::from(u8::MAX)).contains(&self.minor);
+        let is_file_name = self.name.contains('.') && !self.name.starts_with('.') && !self.name.contains('/');
+        if is_own && is_file_name { Ok(()) } else { Err(io::Error::other("invalid volume name or device number")) }
+    }
 }
 
-/// Manages one node's copy of one volume.
+/// Manages a node's copies.
 ///
 /// An action must not take effect after a later observation, so the caller never cancels one. The exceptions are
 /// [`Action::Mount`] and [`Action::Unmount`]: they block while I/O is suspended, and may continue in the background.
@@ -61,6 +91,11 @@ pub trait Driver: Send + Sync {
 pub trait Containers: Send + Sync {
     /// Returns their state.
     fn workload(&self) -> Workload;
+    /// Whether their host is shutting down.
+    fn is_shutting_down(&self) -> bool {
+        false
+    }
+
     /// Performs [`Action::Start`].
     fn start(&self);
     /// Begins [`Action::Stop`]. Called repeatedly until the containers are gone.

@@ -1,6 +1,7 @@
 //! Describes what a node observes about its own copy of a volume, and the actions that change it.
 
 use jaco_types::AttachmentId;
+use serde::{Deserialize, Serialize};
 
 /// One node's side of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -12,7 +13,7 @@ pub struct Local {
 }
 
 /// The state of a node's copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LocalCopy {
     /// The node has no files for the volume.
     Missing,
@@ -34,7 +35,7 @@ pub enum Workload {
 }
 
 /// A DRBD device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Device {
     /// Identifies this attachment.
     pub attachment: AttachmentId,
@@ -57,7 +58,7 @@ pub struct Device {
 }
 
 /// The connection state of a [`Device`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Connection {
     /// The kernel neither makes nor accepts a connection.
     StandAlone,
@@ -68,7 +69,7 @@ pub enum Connection {
 }
 
 /// DRBD's disk states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Disk {
     /// The disk returned an I/O error, or was never attached completely.
     Failed,
@@ -85,7 +86,7 @@ pub enum Disk {
 }
 
 /// A change to a node's side of a volume. After a crash, [`Local`] shows whether it has happened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Action {
     /// Creates the files, with an empty file system that is up to date.
     Create,

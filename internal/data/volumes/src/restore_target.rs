@@ -138,6 +138,7 @@ fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) ->
         secrets: Default::default(),
         paths_to_make: Default::default(),
         preview_rules: None,
+        replication: Default::default(),
         preview: None,
     })
 }

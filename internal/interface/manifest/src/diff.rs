@@ -191,6 +191,9 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
             fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &no_secrets),
         );
     }
+    for (name, replication) in &spec.replication {
+        objects.entry(("volume", name.clone())).or_default().extend(fields(replication, &no_secrets));
+    }
     for (key, secret) in &spec.secrets {
         let (kind, name) = key
             .strip_prefix("configs.")

@@ -13,6 +13,7 @@ mod sandboxes;
 mod services;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ pub(crate) use jobs::JobEntry;
 pub use routes::Route;
 pub(crate) use sandboxes::TemplateEntry;
 pub use services::ServiceOverride;
+pub(crate) use volumes::VolumeEntry;
 
 use crate::project_paths::{SeedChoice, normalize};
 use crate::reading::keys::{Key, SupportStatus, Table};
@@ -47,6 +49,8 @@ pub struct JacoFile {
     /// How `jaco apply` handles changed files in a seeded volume (a volume initialized from project files), by project
     /// path.
     pub seeds: BTreeMap<String, SeedChoice>,
+    /// The volumes with replication settings. Names are unique.
+    pub(crate) volumes: Vec<VolumeEntry>,
     /// The jobs, in file order.
     pub(crate) jobs: Vec<JobEntry>,
     /// The settings for the deployment's previews.
@@ -72,6 +76,7 @@ static FILE: Table = Table {
         key("services"),
         key("jobs"),
         key("seeds"),
+        key("volumes"),
         key("previews"),
         key("sandboxes"),
         key("reading"),
@@ -107,6 +112,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "acme_email" => email = Some(value),
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
+            "volumes" => file.volumes = volumes::read(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
             // Only validate these two keys, because the client has already applied them.
             "reading" => _ = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str),

@@ -19,6 +19,7 @@ mod limits;
 mod mounts;
 mod node_rules;
 mod ports;
+mod replication;
 mod sandboxes;
 mod scheduling;
 mod secrets;
@@ -102,6 +103,7 @@ pub fn build(
         .collect();
     scheduling::complete(&mut report, jaco, &volumes, &mut services);
     sandboxes::complete(&mut report, jaco, &mut services);
+    let replication = replication::check(&mut report, jaco, &volumes, &services);
     if report.has_errors() {
         return None;
     }
@@ -119,6 +121,7 @@ pub fn build(
         paths_to_make,
         preview_rules: jaco.previews.clone().map(Box::new),
         preview: None,
+        replication,
     })
 }
 

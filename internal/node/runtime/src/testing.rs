@@ -81,6 +81,7 @@ pub(crate) fn deployment<const N: usize>(name: &str, services: [(&str, ServiceSp
         secrets: Default::default(),
         paths_to_make: Default::default(),
         preview_rules: None,
+        replication: Default::default(),
         preview: None,
     }
 }

@@ -109,6 +109,13 @@ impl ClusterMeta {
     pub const CONDITIONS_LEVEL: u32 = 8;
     /// First feature level with floating IPs, managed DNS records and rolling reboots.
     pub const FAILOVER_LEVEL: u32 = 8;
+    /// First feature level with replicated volumes.
+    pub const REPLICATION_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::REPLICATION_LEVEL`].
+    pub fn has_replication(&self) -> bool {
+        self.feature_level >= Self::REPLICATION_LEVEL
+    }
 
     /// Whether every node supports [`Self::CONDITIONS_LEVEL`].
     pub fn has_conditions(&self) -> bool {

@@ -259,7 +259,7 @@ entities! {
     DnsZone, |record| record.name.to_string();
     DnsName, |record| record.name.to_string();
     Reboot, |_record| CLUSTER_KEY.to_owned();
-    ReplicatedVolume, |record| record.volume.clone();
+    ReplicatedVolume, |record| record.number.to_string();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

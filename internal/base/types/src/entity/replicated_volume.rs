@@ -1,27 +1,125 @@
 //! Defines the record that decides which of a replicated volume's two copies may be used. `jaco_replication` explains
 //! the protocol.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
 use crate::spec::serde_help::is_default;
+use crate::{DeploymentName, NodeId};
 
-/// A volume that DRBD mirrors between two nodes. Since feature level 8.
+/// A volume that DRBD mirrors between two nodes. It outlives revisions and its deployment. Since feature level 8.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedVolume {
+    /// The record's key. Determines the DRBD minor number and TCP port.
+    pub number: u8,
+    /// Distinguishes the volume's files from those of an earlier record for the same volume.
+    pub id: u64,
     /// The Docker volume name.
     pub volume: String,
-    /// A random number that distinguishes the volume's files from those of an earlier volume with the same name.
-    pub id: u64,
-    /// Determines the DRBD minor number and TCP port. Unique within the cluster.
-    pub number: u8,
+    /// The deployment that declared the volume.
+    pub deployment: DeploymentName,
+    /// See [`crate::VolumeCopy::source`].
+    pub source: String,
     /// The size of the file system in bytes.
     pub size: u64,
     /// Whether the file system is mounted with `sync`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_sync: bool,
+    /// Whether the data is on the pair or in a plain Docker volume.
+    pub phase: ReplicationPhase,
     /// The two copies and their state.
     pub pair: Pair,
+    /// What the leader asks the primary to do.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub request: Option<PairRequest>,
+    /// The node that an operator is moving the volume to.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub destination: Option<NodeId>,
+    /// The standby that was replaced. It keeps its outdated copy until its successor is in sync.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub former_standby: Option<NodeId>,
+    /// The nodes that have DRBD and enough disk space for a copy. Each node maintains its own entry.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub candidates: BTreeSet<NodeId>,
+    /// The nodes whose copy an operator has abandoned. It may contain writes that no other copy has, so it is neither
+    /// overwritten nor deleted until the operator removes it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub diverged: BTreeSet<NodeId>,
+    /// In [`ReplicationPhase::Removed`]: the nodes that have no copy left.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cleared_by: BTreeSet<NodeId>,
+}
+
+/// The lifecycle of a [`ReplicatedVolume`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicationPhase {
+    /// Containers use a plain volume, while its node copies the data to the pair.
+    Enabling,
+    /// Containers use the pair.
+    Active,
+    /// Containers use the pair, while the primary copies the data to a plain volume.
+    Disabling,
+    /// The nodes delete their copies. The volume may already have another record.
+    Removed,
+}
+
+/// A planned change to a [`Pair`]. It has no effect once the pair has changed accordingly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PairRequest {
+    /// Let the standby on this node take over.
+    SwitchOver(NodeId),
+    /// Make this node the standby.
+    ReplaceStandby(NodeId),
+}
+
+impl ReplicatedVolume {
+    /// The standby of a volume for which no second node is available. It behaves like a node that has left the cluster.
+    pub const NO_NODE: NodeId = NodeId(0);
+
+    /// Creates the record for an empty volume.
+    pub fn new(number: u8, volume: &crate::VolumeCopy, size: u64, pair: Pair) -> Self {
+        ReplicatedVolume {
+            number,
+            id: 0,
+            volume: volume.volume.clone(),
+            deployment: volume.deployment.clone(),
+            source: volume.source.clone(),
+            size,
+            is_sync: false,
+            phase: ReplicationPhase::Active,
+            pair,
+            request: None,
+            destination: None,
+            former_standby: None,
+            candidates: BTreeSet::new(),
+            diverged: BTreeSet::new(),
+            cleared_by: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the name that `jaco volume` commands accept, such as `shop/db`.
+    pub fn name(&self) -> String {
+        format!("{}/{}", self.deployment, self.source)
+    }
+
+    /// Returns the name of the directory that stores a node's copy. A machine that rejoins the cluster has a new node
+    /// ID, so its earlier copy is never mistaken for a stale one and overwritten.
+    pub fn copy_name(&self, node: NodeId) -> String {
+        format!("{}.{}.{:x}", self.volume, self.id, node.0)
+    }
+
+    /// Whether containers use the pair, rather than a plain volume.
+    pub fn holds_data(&self) -> bool {
+        matches!(self.phase, ReplicationPhase::Active | ReplicationPhase::Disabling)
+    }
+
+    /// Whether the node is the primary or the standby.
+    pub fn has_role(&self, node: NodeId) -> bool {
+        self.phase != ReplicationPhase::Removed && [self.pair.primary.node, self.pair.standby.node].contains(&node)
+    }
 }
 
 /// The two copies of a [`ReplicatedVolume`]. Every change must check the record's version.

@@ -99,7 +99,7 @@ impl Kind {
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Component::Upgrade]),
             Kind::Reboot => (Admin, Hidden, &[Component::Reboot]),
-            Kind::ReplicatedVolume => (Admin, Hidden, &[]),
+            Kind::ReplicatedVolume => (Deployer, Hidden, &[Scheduler, Membership]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -201,6 +201,7 @@ impl Entity {
             Entity::Subnet(record) => record.scope.deployment.as_ref(),
             Entity::Claim(record) => Some(&record.owner),
             Entity::VolumeCopy(record) => Some(&record.deployment),
+            Entity::ReplicatedVolume(record) => Some(&record.deployment),
             Entity::LatePin(record) => Some(&record.deployment),
             Entity::Preview(record) => Some(&record.name),
             Entity::Sandbox(record) => Some(&record.deployment),
@@ -231,7 +232,6 @@ impl Entity {
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
             | Entity::Reboot(_)
-            | Entity::ReplicatedVolume(_)
             | Entity::PushedImage(_)
             | Entity::BackupSettings(_)
             | Entity::AlertTarget(_)

@@ -46,6 +46,10 @@ pub struct DeploymentSpec {
     /// Present if this deployment is itself a preview. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preview: Option<super::PreviewMarker>,
+    /// The `volumes` section of `jaco.yaml`, by compose key or project path. Only an apply acts on it, so a rollback
+    /// does not change how a volume is stored. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replication: BTreeMap<String, Replication>,
 }
 
 impl DeploymentSpec {
@@ -92,6 +96,19 @@ impl DeploymentSpec {
     pub fn fixed_subnets_of<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = ipnet::Ipv4Net> {
         service.container.networks.keys().filter_map(|key| Some(self.networks.get(key)?.fixed?.subnet))
     }
+}
+
+/// How a volume is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// 2 for a replicated volume, or 1 to turn replication off.
+    pub copies: u8,
+    /// The size of a replicated volume in bytes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub size: u64,
+    /// Whether every write is synchronous, even if the application does not call `fsync`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sync: bool,
 }
 
 /// A service's attachment to a network.

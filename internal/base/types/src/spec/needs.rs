@@ -48,6 +48,12 @@ impl DeploymentSpec {
         crate::volume_name(&self.name, key, self.volumes.get(key).unwrap_or(&super::VolumeSpec::default()))
     }
 
+    /// Returns a volume's entry in the `volumes` section of `jaco.yaml`.
+    pub fn replication_of(&self, key: &crate::VolumeName) -> Option<super::Replication> {
+        let project = self.volumes.get(key).and_then(|volume| volume.project.as_ref());
+        self.replication.get(project.map_or(key.as_str(), |project| &project.path)).copied()
+    }
+
     /// Whether a service mounts the volume with this Docker name.
     pub fn mounts_volume(&self, service: &ServiceSpec, volume: &str) -> bool {
         service.container.volumes().any(|key| self.is_volume_of(key, volume))

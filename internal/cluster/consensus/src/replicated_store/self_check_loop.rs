@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::{Leadership, ProposeError, Store, Transaction, View};
-use jaco_types::{Actor, ClusterMeta, Kind, Node, NodeId, NodeMark, SequenceNumber, Tombstone};
+use jaco_types::{
+    Actor, ClusterMeta, Kind, Node, NodeId, NodeMark, ReplicatedVolume, SequenceNumber, Stored, Tombstone,
+};
 use tokio::time::Instant;
 
 use super::peer_check::PeerCheckResults;
@@ -425,6 +427,11 @@ fn sequence_number_transaction(
         change(*learner, &|before| NodeMark { is_ahead: true, ..before });
     }
     if floor.is_some() {
+        for record in view.list::<ReplicatedVolume>().filter(|record| record.has_role(node)) {
+            transaction
+                .check_unchanged::<ReplicatedVolume>(record.key(), view.version::<ReplicatedVolume>(&record.key()));
+            transaction.put(ReplicatedVolume { pair: record.pair.after_restore_of(node), ..record.clone() });
+        }
         let hostname = view.get::<Node>(&node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
         transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_reverted_data.to_string())]);
     }

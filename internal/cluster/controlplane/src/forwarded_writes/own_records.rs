@@ -19,7 +19,7 @@ use super::Change;
 /// - the termination of its sandboxes
 /// - whether it can hold a floating IP, and the state of those that it holds
 /// - its progress in a rolling reboot
-/// - the state of the replicated volumes that it has a copy of
+/// - whether it can store a replicated volume, and the state of those that it has a copy of
 /// - the release of its exclusive slots (the lock records of replicas that must never run twice)
 pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_changes: &[Change<'_>]) -> bool {
     let own_key = || change.key == sender.to_string();
@@ -96,12 +96,26 @@ fn is_allowed_mark(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
     put.is_ahead == before.is_ahead && !accepts_data
 }
 
+/// Any node may change its own candidacy, and report that it has deleted its copy. The two nodes of the pair may change
+/// the pair, and the primary may complete a conversion.
 fn is_own_pair_update(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
+    use jaco_types::ReplicationPhase::{Active, Disabling, Enabling, Removed};
     let Some((before, put)) = view.get::<ReplicatedVolume>(change.key).zip(change.put::<ReplicatedVolume>()) else {
         return false;
     };
-    let has_copy = [before.pair.primary.node, before.pair.standby.node].contains(&sender);
-    has_copy && *put == ReplicatedVolume { pair: put.pair, ..before.clone() }
+    let (candidates, cleared_by) = (put.candidates.clone(), put.cleared_by.clone());
+    let mut allowed = ReplicatedVolume { candidates, cleared_by, ..before.clone() };
+    if before.has_role(sender) {
+        allowed.pair = put.pair;
+    }
+    if before.pair.primary.node == sender
+        && matches!((before.phase, put.phase), (Enabling, Active) | (Disabling, Removed))
+    {
+        allowed.phase = put.phase;
+    }
+    let changed = before.candidates.symmetric_difference(&put.candidates);
+    *put == allowed
+        && changed.chain(before.cleared_by.symmetric_difference(&put.cleared_by)).all(|node| *node == sender)
 }
 
 fn is_own_observation(view: &View, sender: NodeId, change: &Change<'_>) -> bool {

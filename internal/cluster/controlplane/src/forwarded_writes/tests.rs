@@ -510,9 +510,11 @@ fn a_node_changes_only_its_own_part_of_a_floating_ip() {
 
 #[test]
 fn a_node_changes_only_the_pair_of_a_volume_that_it_has_a_copy_of() {
-    use jaco_types::{Pair, PairState, ReplicatedVolume};
+    use jaco_types::{Pair, PairState, ReplicatedVolume, ReplicationPhase, VolumeCopy};
     let scene = scene();
-    let volume = |pair| ReplicatedVolume { volume: "db".into(), id: 1, number: 0, size: 1 << 30, is_sync: false, pair };
+    let copy = VolumeCopy::new("db".into(), FROM, "shop".parse().unwrap(), "db".into());
+    let volume =
+        |pair| ReplicatedVolume { phase: ReplicationPhase::Enabling, ..ReplicatedVolume::new(0, &copy, 1 << 30, pair) };
     let may_write = |volume: ReplicatedVolume| authorized(&scene, "system", |t| done(t.put(volume))).is_ok();
     assert!(!may_write(volume(Pair::new(FROM, OTHER))));
     for (pair, has_copy) in
@@ -520,8 +522,13 @@ fn a_node_changes_only_the_pair_of_a_volume_that_it_has_a_copy_of() {
     {
         scene.store.write(|t| done(t.put(volume(pair)))).unwrap();
         assert_eq!(may_write(volume(Pair { state: PairState::Detached, ..pair })), has_copy);
+        let in_phase = |phase| may_write(ReplicatedVolume { phase, ..volume(pair) });
+        assert_eq!(in_phase(ReplicationPhase::Active), pair.primary.node == FROM);
+        assert!(!in_phase(ReplicationPhase::Removed));
+        assert!(may_write(ReplicatedVolume { candidates: [FROM].into(), ..volume(pair) }));
+        assert!(!may_write(ReplicatedVolume { cleared_by: [OTHER].into(), ..volume(pair) }));
         assert!(!may_write(ReplicatedVolume { size: 1, ..volume(pair) }));
-        assert!(authorized(&scene, "system", |t| done(t.delete::<ReplicatedVolume>("db"))).is_err());
+        assert!(authorized(&scene, "system", |t| done(t.delete::<ReplicatedVolume>("0"))).is_err());
     }
 }
 

@@ -13,7 +13,7 @@ use jaco_types::{
     Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, CopyState, DataKey, DataOwner,
     DeploymentRevision, DnsName, ExclusiveSlot, FloatingIp, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation,
     NodeSchedulability, NodeState, NodeStatus, OwnedData, RecoveryRecipient, ReplicaDesired, ReplicaObserved,
-    ReplicaRole, ReplicaState, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
+    ReplicaRole, ReplicaState, ReplicatedVolume, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
 use crate::encryption::Encryption;
@@ -224,6 +224,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     }
     delete_all::<Subnet>(&mut transaction, view, |record| record.node != local_node);
     fence_exclusive_slots(&mut transaction, view, new);
+    distrust_pairs(&mut transaction, view, new);
     pause_backups(&mut transaction, view, new, keys)?;
     if new.origin == Origin::Backup {
         pause_failover(&mut transaction, view);
@@ -241,6 +242,19 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     });
     transaction.put(NodeSchedulability { id: local_node, schedulable: true });
     Ok(transaction.writes)
+}
+
+/// The lost nodes may have committed more than this node knows, so its standbys must not take over by themselves.
+fn distrust_pairs(transaction: &mut Transaction, view: &View, new: &NewIncarnation) {
+    for record in view.list::<ReplicatedVolume>().filter(|record| record.has_role(new.node.id)) {
+        let mut pair = record.pair;
+        if new.origin == Origin::NodeWithOldData {
+            pair = pair.after_restore_of(new.node.id);
+        } else if pair.standby.node == new.node.id {
+            pair = pair.with_unusable_standby(pair.standby.content);
+        }
+        transaction.put(ReplicatedVolume { pair, ..record.clone() });
+    }
 }
 
 /// A restore may be a trial next to the original cluster, whose traffic it must not take.

@@ -230,6 +230,7 @@ fn isolated_spec(original: &DeploymentSpec, name: &DeploymentName) -> Result<Dep
         routes: Vec::new(),
         paths_to_make: Default::default(),
         preview: None,
+        replication: Default::default(),
         ..original.clone()
     };
     spec.services.retain(|_, service| service.job.is_none());

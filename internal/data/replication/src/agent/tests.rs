@@ -5,13 +5,13 @@ use std::sync::Mutex;
 use jaco_state::{BoxFuture, Commit, ProposeError};
 use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_store, ready_node};
 use jaco_types::{
-    AttachmentId, CopyContent, ENGINE_DETAIL, EVICTED_DETAIL, NodeOperation, NodeOperationKind, NodeState, NodeStatus,
-    PairMember, PairState,
+    AttachmentId, CopyContent, ENGINE_DETAIL, EVICTED_DETAIL, NodeState, NodeStatus, PairMember, PairRequest,
+    PairState, VolumeCopy,
 };
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::local::{Connection, Device, Disk, Workload};
+use crate::local::{Connection, Device, Disk};
 
 const PRIMARY: NodeId = NodeId(1);
 const STANDBY: NodeId = NodeId(2);
@@ -60,7 +60,7 @@ impl Fake {
     }
 
     fn pair(&self) -> Pair {
-        self.store.view().get::<ReplicatedVolume>("db").unwrap().pair
+        self.store.view().get::<ReplicatedVolume>("0").unwrap().pair
     }
 
     fn put(&self, record: impl jaco_types::Stored) {
@@ -72,9 +72,10 @@ impl Fake {
         self.put(NodeStatus { state, details, ..ready_node(node.0, "node").status });
     }
 
-    fn drain(&self, node: NodeId) {
-        let operation = serde_json::json!({"node": node, "kind": NodeOperationKind::Drain, "requested_by": "", "requested_at_ms": 0});
-        self.put(serde_json::from_value::<NodeOperation>(operation).unwrap());
+    fn update(&self, change: impl FnOnce(&mut ReplicatedVolume)) {
+        let mut record = self.store.view().get::<ReplicatedVolume>("0").unwrap().clone();
+        change(&mut record);
+        self.put(record);
     }
 
     fn apply(&self, action: Action) -> io::Result<()> {
@@ -157,9 +158,17 @@ fn start(node: NodeId, device: Device) -> (Arc<Fake>, JoinSet<()>) {
     let state =
         State { device, workload, actions, failing, has_quorum: true, loses_responses, linearizable_reads, flushes };
     let fake = Arc::new(Fake { store: cluster_store(&["a", "b", "c"]), state: Mutex::new(state) });
-    fake.put(ReplicatedVolume { volume: "db".into(), id: 1, number: 0, size: 1 << 30, is_sync: false, pair: IN_SYNC });
+    let volume = VolumeCopy::new("db".into(), PRIMARY, "shop".parse().unwrap(), "db".into());
+    fake.put(ReplicatedVolume::new(0, &volume, 1 << 30, IN_SYNC));
     let store = Arc::new(AsStore(FakeStore(fake.clone())));
-    let agent = Agent { node, volume: "db".into(), store, driver: fake.clone(), containers: fake.clone() };
+    let agent = Agent {
+        node,
+        key: "0".into(),
+        store,
+        driver: fake.clone(),
+        containers: fake.clone(),
+        health: Default::default(),
+    };
     (fake, JoinSet::from_iter([async move { agent.run().await }]))
 }
 
@@ -227,9 +236,9 @@ async fn the_standby_takes_over_from_an_evicted_primary_unless_it_is_faulty_itse
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_draining_primary_stops_and_unmounts_before_it_releases_the_volume() {
+async fn a_primary_stops_and_unmounts_before_a_requested_switchover() {
     let (fake, _agent) = start(PRIMARY, SERVING);
-    fake.drain(PRIMARY);
+    fake.update(|record| record.request = Some(PairRequest::SwitchOver(STANDBY)));
     fake.set_state(STANDBY, NodeState::Ready, &[ENGINE_DETAIL]);
     assert_eq!(fake.actions_within(60).await, [], "the standby could not serve");
 
@@ -275,7 +284,7 @@ async fn a_replaced_standby_disconnects_and_never_takes_over() {
 async fn a_primary_that_is_marked_as_restored_after_it_was_attached_is_not_promoted() {
     let (fake, _agent) = start(PRIMARY, Device { connection: Connection::StandAlone, ..STANDING_BY });
     let pair = Pair { state: PairState::Alone, ..IN_SYNC }.after_restore_of(PRIMARY);
-    fake.put(ReplicatedVolume { pair, ..fake.store.view().get::<ReplicatedVolume>("db").unwrap().clone() });
+    fake.update(|record| record.pair = pair);
     fake.state().failing = Some(Action::Detach);
     assert!(fake.actions_within(60).await.iter().all(|action| *action == Action::Detach));
     assert_eq!(fake.pair(), pair);
@@ -284,6 +293,23 @@ async fn a_primary_that_is_marked_as_restored_after_it_was_attached_is_not_promo
 #[tokio::test(start_paused = true)]
 async fn the_agent_ends_with_its_record() {
     let (fake, mut agent) = start(PRIMARY, SERVING);
-    fake.store.write(|transaction| _ = transaction.delete::<ReplicatedVolume>("db")).unwrap();
+    fake.store.write(|transaction| _ = transaction.delete::<ReplicatedVolume>("0")).unwrap();
     timeout(Duration::from_secs(1), agent.join_next()).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_replaces_its_standby_once_when_asked_to() {
+    let (fake, _agent) = start(PRIMARY, SERVING);
+    fake.update(|record| record.request = Some(PairRequest::ReplaceStandby(NodeId(3))));
+    assert_eq!(fake.actions_within(60).await, [Action::Disconnect]);
+    assert_eq!(fake.pair(), Pair { standby: PairMember::new(NodeId(3)), state: PairState::Alone, ..IN_SYNC });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_primary_of_a_removed_volume_takes_it_down() {
+    let (fake, _agent) = start(PRIMARY, SERVING);
+    fake.state().failing = Some(Action::Detach);
+    fake.update(|record| record.phase = ReplicationPhase::Removed);
+    let expected = [Action::Kill, Action::Disconnect, Action::Unmount, Action::Detach];
+    assert_eq!(fake.actions_within(1).await[..4], expected);
 }

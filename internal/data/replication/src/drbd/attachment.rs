@@ -29,6 +29,18 @@ pub(super) struct Link {
     pub(super) addresses: [SocketAddrV4; 2],
 }
 
+/// Returns the attached copies, with enough of their settings to detach them.
+pub(super) fn list(runtime: &Path) -> io::Result<Vec<Resource>> {
+    let mut resources = Vec::new();
+    for entry in if_present(fs::read_dir(runtime))?.into_iter().flatten().flatten() {
+        let Ok(minor) = entry.file_name().to_string_lossy().parse() else { continue };
+        let Some(json) = if_present(fs::read(entry.path().join(FILE)))? else { continue };
+        let Attachment { name, .. } = serde_json::from_slice(&json)?;
+        resources.push(Resource { name, minor, size: 0, is_sync: false, addresses: None });
+    }
+    Ok(resources)
+}
+
 impl Attachment {
     pub(super) fn load(directory: &Path, resource: &Resource) -> io::Result<Option<Attachment>> {
         let Some(json) = if_present(fs::read(directory.join(FILE)))? else { return Ok(None) };

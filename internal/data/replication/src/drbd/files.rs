@@ -12,9 +12,8 @@ use jaco_fs::{create_directory, if_present, sync_directory};
 use rustix::fs::{FallocateFlags, FsWord, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::command::run;
+use crate::driver::DATA_DIRECTORY;
 
-/// The directory in the volume's file system that containers see.
-pub(super) const DATA_DIRECTORY: &str = "data";
 const DATA: &str = "data";
 const METADATA: &str = "metadata";
 const MIB: u64 = 1 << 20;
@@ -73,6 +72,24 @@ impl Files {
         sync_directory(&self.directory)
     }
 
+    /// Extends the files of an attached copy and their loop devices to the current size.
+    pub(super) async fn grow(&self) -> io::Result<()> {
+        for (file, size) in [(METADATA, metadata_size(self.size)), (DATA, self.size)] {
+            let path = self.directory.join(file);
+            allocate(&path, size)?;
+            let device = run("losetup", &["--noheadings", "--output=NAME", "--associated", text(&path)?]).await?;
+            run("losetup", &["--set-capacity", &device]).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete(&self) -> io::Result<()> {
+        for directory in [self.directory.with_added_extension("new"), self.directory.clone()] {
+            if_present(tokio::fs::remove_dir_all(directory).await)?;
+        }
+        Ok(())
+    }
+
     /// Marks the blocks that were being written during a crash for the next resync.
     pub(super) async fn replay_activity_log(&self) -> io::Result<()> {
         self.drbdmeta(&self.directory.join(METADATA), &["apply-al"]).await
@@ -113,7 +130,7 @@ fn make_synchronous(path: &Path) -> io::Result<()> {
 }
 
 /// Elsewhere, the attribute may have no effect on a loop device, and a power failure would lose acknowledged writes.
-fn check_synchronous_writes(kernel: &str, file_system: FsWord) -> io::Result<()> {
+pub(super) fn check_synchronous_writes(kernel: &str, file_system: FsWord) -> io::Result<()> {
     let version = kernel.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     if version.lt(MIN_KERNEL) {
         return Err(io::Error::other(format!("replicated volumes require Linux 6.1 or later, not {kernel}")));

@@ -4,6 +4,8 @@ use std::io;
 
 use crate::local::{Connection, Disk};
 
+pub(super) const PROC_DRBD: &str = "/proc/drbd";
+
 /// The state of one device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KernelState {
@@ -39,6 +41,14 @@ pub(super) fn parse(text: &str, minor: u32) -> io::Result<Option<KernelState>> {
     let prefix = format!("{minor}: ");
     let Some(line) = text.lines().find_map(|line| line.trim_start().strip_prefix(&prefix)) else { return Ok(None) };
     parse_line(line).map(Some).ok_or_else(|| io::Error::other(format!("DRBD reports an unknown state: {line}")))
+}
+
+/// Returns the name of a device's connection state, and the bytes that are marked as different from the other copy.
+pub(super) fn progress(text: &str, minor: u32) -> Option<(&str, u64)> {
+    let prefix = format!("{minor}: ");
+    let mut lines = text.lines().map(str::trim_start).skip_while(|line| !line.starts_with(&prefix));
+    let mut field = |prefix: &str| lines.next()?.split(' ').find_map(|word| word.strip_prefix(prefix));
+    Some((field("cs:")?, field("oos:")?.parse::<u64>().ok()? * 1024))
 }
 
 fn parse_line(line: &str) -> Option<KernelState> {

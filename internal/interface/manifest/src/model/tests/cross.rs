@@ -150,3 +150,28 @@ fn all_problems_are_reported_at_once() {
     ];
     assert_eq!(tags(&diagnostics), expected.map(str::to_owned).into());
 }
+
+#[test]
+fn replicated_volumes_name_a_plain_volume_or_a_writable_project_directory() {
+    let compose = "services: {db: {image: a, volumes: [data:/a, nfs:/b, ./uploads:/c, './static:/d:ro', /srv:/e]}}\n\
+                   volumes: {data: , nfs: {external: true}}";
+    let build =
+        |entry: &str| build_with(&format!("deployment: shop\nvolumes: {{{entry}}}"), compose, &Options::default());
+    let (spec, _) = build("data: {copies: 2, size: 20g}, ./x/../uploads/: {copies: 2, size: 128m, sync: true}");
+    let entries = spec.unwrap().replication.into_iter().map(|(name, own)| format!("{name} {} {}", own.size, own.sync));
+    assert_eq!(Vec::from_iter(entries), ["./uploads 134217728 true", "data 21474836480 false"]);
+    for (entry, reason) in [
+        ("data: {copies: 2}", "requires a `size`"),
+        ("data: {size: 1g}", "`copies` is required"),
+        ("data: {copies: 3, size: 1g}", "between 1 and 2"),
+        ("data: {copies: 2, size: 20}", "from 128m"),
+        ("date: {copies: 1}", "`data`"),
+        ("nfs: {copies: 2, size: 1g}", "`external`"),
+        ("./static: {copies: 2, size: 1g}", "writable project directory"),
+        ("/srv: {copies: 2, size: 1g}", "a host path"),
+        ("./uploads: {copies: 1}, ./uploads/: {copies: 1}", "listed twice"),
+    ] {
+        let (spec, diagnostics) = build(entry);
+        assert!(spec.is_none() && super::lines(&diagnostics).contains(reason), "{entry}: {diagnostics:?}");
+    }
+}
