@@ -50,6 +50,7 @@ impl Simulation {
             now_ms: 0,
             kind: RevisionKind::Apply,
             nodes_without_data: Default::default(),
+            replication_support: Default::default(),
         };
         Ok(self.store.commit(apply(&self.store.view(), &request)?.transaction).map(drop)?)
     }

@@ -209,6 +209,7 @@ impl Client {
             now_ms: 1,
             kind: RevisionKind::Apply,
             nodes_without_data: Default::default(),
+            replication_support: Default::default(),
         };
         let plan = |view: &View| intent::apply(view, &request).map(|applied| applied.transaction);
         self.update(&format!("applies {}", spec.name), plan).await;

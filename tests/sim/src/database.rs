@@ -100,6 +100,7 @@ pub(crate) async fn operator(world: Arc<World>, random: Random) {
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     loop {
         let Some(view) = world.any_store(&random).map(|store| store.view()).filter(View::records_volumes) else {

@@ -77,6 +77,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
     commit_with_retry(world, random, &format!("deploys {version} (crashes: {crashes})"), plan).await

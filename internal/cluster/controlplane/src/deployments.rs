@@ -46,6 +46,8 @@ pub struct ApplyCommand {
     pub request_id: Option<RequestId>,
     /// See [`ApplyRequest::nodes_without_data`].
     pub nodes_without_data: std::collections::BTreeSet<jaco_types::NodeId>,
+    /// See [`ApplyRequest::replication_support`].
+    pub replication_support: jaco_scheduler::replication::Support,
 }
 
 /// A change to deployed services.
@@ -264,6 +266,7 @@ impl Deployments {
             now_ms: self.clock.now_ms(),
             kind: command.change.kind(),
             nodes_without_data: Default::default(),
+            replication_support: Default::default(),
         })
     }
 
@@ -294,6 +297,7 @@ impl Deployments {
             now_ms: self.clock.now_ms(),
             kind: RevisionKind::Apply,
             nodes_without_data: command.nodes_without_data.clone(),
+            replication_support: command.replication_support.clone(),
         }
     }
 

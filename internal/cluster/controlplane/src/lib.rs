@@ -52,12 +52,12 @@ pub use jaco_scheduler::intent::{
     needs_copy, one_off_node, protect_used_paths, push_image, remove_image, validate_push,
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
-pub use jaco_scheduler::reboot;
 pub use jaco_scheduler::{
     Explanation, accepts_traffic, check_split_database, dns_addresses, explain, is_pinned_by_data, is_scaled_down,
     lost_data, move_floating_ip, next_holder, node_name, renamed_copy_on, scaling_warnings, shared_data_warnings,
     unassigned_copy_warning, unmovable_replicas,
 };
+pub use jaco_scheduler::{reboot, replication};
 pub use key_rotation::{DATA_KEY_LOOP, plan_rotation, rotate, rotation_due};
 pub use known_nodes::{
     KnownNodes, MembershipStatus, is_listed_at_join, membership_status, nodes_for_joiner, nodes_to_query,

@@ -18,6 +18,7 @@ mod locations;
 mod missing;
 pub(crate) mod ownership;
 mod precedence;
+mod replicated;
 mod unassigned;
 mod writers;
 
@@ -38,6 +39,7 @@ pub(crate) use self::divergence::diverged;
 pub(crate) use self::locations::{data_locations, is_unassigned, mounts, writers_without_copy};
 pub use self::missing::{lost_data, node_name};
 pub(crate) use self::precedence::{foreign_writers, is_bound_by_paths, is_in_hosts};
+pub(crate) use self::replicated::{bound_node, plain_node, plain_nodes};
 pub use self::unassigned::unassigned_copy_warning;
 pub(crate) use self::writers::record_writers;
 use crate::dependencies::{colocated_services, planning_order};
@@ -64,6 +66,27 @@ pub(crate) fn bind_colocated<'a>(
             }
         }
     }
+}
+
+/// Returns the services that must be co-located with a volume, directly or through each other.
+pub(crate) fn services_bound_to(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+    let mut pending = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
+    let mut bound: BTreeSet<ServiceName> = pending.iter().map(|(name, _)| (*name).clone()).collect();
+    while let Some((name, service)) = pending.pop() {
+        for (other_name, other) in &spec.services {
+            let shares_volume =
+                || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
+            if !bound.contains(other_name)
+                && (shares_volume()
+                    || colocated_services(service).contains(other_name)
+                    || colocated_services(other).contains(name))
+            {
+                bound.insert(other_name.clone());
+                pending.push((other_name, other));
+            }
+        }
+    }
+    bound
 }
 
 /// Returns the service and data node of each replica that has data but does not exist yet. `data` contains the data of
@@ -101,6 +124,7 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
             };
             let is_on_node = |mount: DataMount<'_>| {
                 mount.is_written
+                    && mount.replicated(view, &revision.spec).is_none_or(|record| !record.holds_data())
                     && data_locations(view, &revision.spec, name, &mount)
                         .range(..replicas)
                         .any(|(_, location)| location.node == node)

@@ -13,10 +13,14 @@ const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/m
     /usr/share/elasticsearch/data /usr/share/opensearch/data /var/lib/cassandra /var/lib/clickhouse /var/lib/influxdb2 \
     /var/lib/mysql /var/lib/postgresql /var/lib/rabbitmq /var/lib/redis /var/opt/mssql";
 
-pub(crate) fn is_database_image(image: &str) -> bool {
+/// Returns the last component of an image's repository path.
+pub(crate) fn image_name(image: &str) -> &str {
     let (repository, _) = repository_and_tag(image.split('@').next().unwrap_or(image));
-    let image_name = repository.rsplit('/').next().unwrap_or(repository);
-    DATABASE_IMAGES.split_whitespace().any(|known| known == image_name)
+    repository.rsplit('/').next().unwrap_or(repository)
+}
+
+pub(crate) fn is_database_image(image: &str) -> bool {
+    DATABASE_IMAGES.split_whitespace().any(|known| known == image_name(image))
 }
 
 pub(crate) fn is_database_directory(path: &str) -> bool {

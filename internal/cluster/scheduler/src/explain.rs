@@ -226,7 +226,8 @@ pub fn unmovable_replicas(view: &View, node: NodeId) -> BTreeMap<ReplicaId, Stri
     for snapshot in deployments.into_iter().filter_map(|name| PlacementSnapshot::of(view, &cluster, name)) {
         // In this order, a service comes after the services that it must be co-located with.
         for name in planning_order(snapshot.spec) {
-            for replica in snapshot.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
+            let local = snapshot.replicas.iter().filter(|replica| replica.node == node && replica.service == *name);
+            for replica in local.filter(|replica| !crate::replication::follows_standby(view, &cluster, replica)) {
                 let colocated = snapshot
                     .colocated(name, &replica.index)
                     .filter(|colocated| unmovable_replicas.contains_key(&colocated.id));

@@ -10,6 +10,7 @@
 //! - [`NodeOperations`], [`evaluate_liveness`] and [`membership_step`]: node drains and removals, node liveness, and Raft
 //!   membership.
 //! - [`reboot`]: the steps of a rolling reboot.
+//! - [`replication`]: the nodes of replicated volumes.
 //!
 //! The header of `rollout.rs` describes rollouts end to end, including the roles of each node's container manager
 //! (`jaco-runtime`) and the API.
@@ -78,6 +79,7 @@ pub mod previews;
 mod rebalancer;
 pub mod reboot;
 mod rejection;
+pub mod replication;
 mod resources;
 mod rollout;
 mod service;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
     Component, Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId,
-    NodeMark, NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
+    NodeMark, NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicatedVolume, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
@@ -34,8 +34,8 @@ pub struct Plan {
 /// deployment.
 ///
 /// The leader must plan again at [`Plan::next_pass_at`], and after any change to a deployment, a node, a node's status,
-/// schedulability, `NodeMark` or drain or removal request, a desired or observed replica, a volume copy, an exclusive
-/// slot or the [`Facts`].
+/// schedulability, `NodeMark` or drain or removal request, a desired or observed replica, a volume copy, a replicated
+/// volume, an exclusive slot or the [`Facts`].
 pub fn plan(view: &View, term: u64, facts: &Facts) -> Plan {
     Planner::new().plan_with(view, term, facts)
 }
@@ -83,13 +83,14 @@ impl Planner {
                 .map(|(name, _)| name.clone()),
         );
         let mut cluster = Cluster::new(view, &self.load, facts);
-        let mut plan = Plan::default();
-        let mut dirty = BTreeSet::new();
-        for name in std::mem::take(&mut self.dirty) {
+        let pass = Pass { view, term, facts };
+        let replication = crate::replication::plan(&pass, &cluster);
+        let mut plan = Plan { transactions: replication.transactions, next_pass_at: None };
+        let mut dirty = replication.rescheduled;
+        for name in &std::mem::take(&mut self.dirty) - &dirty {
             let ids = self.replicas.get(&name).into_iter().flatten();
             let existing: Vec<&ReplicaDesired> = ids.filter_map(|id| view.get(id.as_str())).collect();
             let deployment = view.get::<Deployment>(name.as_str());
-            let pass = Pass { view, term, facts };
             let planned = match deployment {
                 Some(deployment) => plan_deployment(&pass, &mut cluster, deployment, &existing),
                 None => DeploymentPlan {
@@ -110,6 +111,7 @@ impl Planner {
         let timer = self
             .timers
             .values()
+            .chain(&replication.wake_at_ms)
             .min()
             .map(|at_ms| facts.now + Duration::from_millis(at_ms.saturating_sub(facts.wall_ms)));
         plan.next_pass_at = plan.next_pass_at.into_iter().chain(timer).min();
@@ -175,6 +177,7 @@ impl Planner {
                         paths_changed |= copy.is_host_path() && !copy.writers.is_empty();
                     }
                 }
+                Kind::ReplicatedVolume => self.mark_dirty::<ReplicatedVolume>(&change, |record| &record.deployment),
                 Kind::Preview => self.mark_dirty::<jaco_types::Preview>(&change, |preview| &preview.name),
                 Kind::Job => self.mark_dirty::<Job>(&change, |job| &job.deployment),
                 // The table of record kinds lists the other kinds that affect scheduling, such as nodes. These may

@@ -22,6 +22,7 @@ pub use request::{RebootRequest, cancel, interruptions};
 use crate::error::RebootError;
 use crate::intent::{find_node, request_reboot_drain};
 use crate::node_operations::{end_drain, remaining};
+use crate::replication::not_in_sync;
 use crate::traffic::{accepts_traffic, dns_addresses, next_holder};
 use crate::unmovable_replicas;
 
@@ -149,18 +150,20 @@ pub fn awaited(view: &View, reboot: &Reboot) -> Option<String> {
         let unhealthy = Vec::from_iter(&unhealthy_services(view) - &reboot.ignored_services);
         (!unhealthy.is_empty()).then(|| format!("{} to become healthy", unhealthy.join(", ")))
     };
+    let volumes = || not_in_sync(view, node.id).map(|record| format!("volume {} to be in sync", record.name()));
     match reboot.step {
         RebootStep::Checking => reboot.boot_id.is_empty().then(|| "the node to respond".to_owned()),
-        RebootStep::Draining => {
-            awaited_traffic(view, node.id).or_else(|| awaited_replicas(view, node.id)).or_else(services)
-        }
+        RebootStep::Draining => awaited_traffic(view, node.id)
+            .or_else(|| awaited_replicas(view, node.id))
+            .or_else(volumes)
+            .or_else(services),
         RebootStep::Rebooting => Some("the node to shut down and boot".to_owned()),
         RebootStep::Recovering => {
             let is_ready = |status: &NodeStatus| {
                 matches!(status.state, NodeState::Ready | NodeState::Draining) && status.conditions().can_run
             };
             let is_ready = view.get(&node.id.to_string()).is_some_and(is_ready);
-            if is_ready { services() } else { Some("the node to become ready".to_owned()) }
+            if is_ready { volumes().or_else(services) } else { Some("the node to become ready".to_owned()) }
         }
         RebootStep::Succeeded | RebootStep::Failed | RebootStep::Canceled => None,
     }

@@ -236,10 +236,14 @@ impl ServiceUpdate<'_> {
         }
         let (name, exists) = (self.name, self.exists());
         let is_global = max_replicas(self.service) == u32::MAX;
+        let is_replicated =
+            self.service.container.volumes().any(|key| crate::replication::is_replicated(self.view, self.spec, key));
         let warning = |data: WritableData| {
             let data_name = &data.name;
             let is_database = self.is_database(&data);
             match data.kind {
+                // All replicas run on the primary's node.
+                DataKind::Volume if !is_database && is_replicated => None,
                 DataKind::Volume | DataKind::MaybeShared if is_database && !exists && !is_global => Some(format!(
                     "service {name} can run several replicas of a database, but JACO does not replicate {data_name}. \
                      Replicas on different nodes will have different data, and replicas on the same node can corrupt \

@@ -284,6 +284,7 @@ impl World {
             now_ms: 5,
             kind: RevisionKind::Apply,
             nodes_without_data: [node_id("a"), node_id("b")].into(),
+            replication_support: Default::default(),
         }
     }
 

@@ -91,6 +91,7 @@ pub(super) async fn deploy(world: Arc<World>, random: Random, spec: DeploymentSp
         now_ms: 1,
         kind: RevisionKind::Apply,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
     if !commit_with_retry(&world, &random, "deploys", plan).await {

@@ -26,6 +26,7 @@ fn command(image: &str, id: Option<RequestId>) -> ApplyCommand {
         requester: Requester::local(),
         request_id: id,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     }
 }
 
@@ -134,6 +135,7 @@ async fn a_rollback_is_authorized_against_the_plan_that_is_committed() {
                 now_ms: 1,
                 kind: RevisionKind::Apply,
                 nodes_without_data: Default::default(),
+                replication_support: Default::default(),
             };
             store.commit(intent::apply(&store.view(), &request).unwrap().transaction).unwrap();
         }

@@ -172,6 +172,7 @@ async fn an_applied_revision_is_encrypted_and_restored_by_a_rollback() {
         requester: Requester::unscoped("alice", Permissions::ALL),
         request_id: None,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     let applied = deployments.apply(command).await.unwrap();
     assert_eq!((applied.revision, applied.compose_after.as_str()), (2, PLANTED));

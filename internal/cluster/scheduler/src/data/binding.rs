@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentRevision, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule, ServiceName,
-    ServiceSpec, VolumeCopy,
+    DeploymentRevision, DeploymentSpec, Node, NodeId, Pair, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
+    ServiceName, ServiceSpec, VolumeCopy,
 };
 
 use super::anonymous;
@@ -109,8 +109,11 @@ pub(crate) fn replica_data(
             binding.add_anonymous(number, copy);
         }
     }
-    for (number, node) in current_writers(view, (spec, service), cluster, existing) {
-        binding.add_current_writer(number, node);
+    let mut replicated = data_mounts(spec, service).filter_map(|mount| mount.replicated(view, spec));
+    if !replicated.any(|record| record.holds_data()) {
+        for (number, node) in current_writers(view, (spec, service), cluster, existing) {
+            binding.add_current_writer(number, node);
+        }
     }
     data_mounts(spec, service).for_each(|mount| binding.add_outdated_copies(&mount));
     let mut data = binding.finish();
@@ -190,7 +193,22 @@ impl Binding<'_> {
         }
     }
 
+    /// Binds all replicas to the primary, even if it is drained or down. Only a takeover moves them.
+    fn add_replicated(&mut self, data: TrackedData<'_>, pair: Pair) {
+        let node = pair.primary.node;
+        for index in 0..self.service.replicas {
+            if self.cluster.is_leaving(node) && !pair.state.is_in_sync() {
+                self.missing.insert(index, MissingData::Lost(self.copy_of(data, index, node)));
+            }
+            self.bind(index, node, true);
+        }
+    }
+
     fn add_mount(&mut self, mount: &DataMount<'_>) {
+        let replicated = mount.replicated(self.view, self.spec).filter(|record| record.holds_data());
+        if let Some((data, record)) = mount.tracked.zip(replicated) {
+            return self.add_replicated(data, record.pair);
+        }
         let locations = data_locations(self.view, self.spec, self.name, mount);
         if locations.is_empty() {
             return;

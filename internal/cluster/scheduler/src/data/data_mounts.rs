@@ -2,8 +2,8 @@
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Hostname, Mount, Node, NodeId, Placeholder, Placement, ReplicaIndex, ServiceName, ServiceSpec,
-    Tombstone, VolumeCopy, VolumeName, Writer, is_data_path, store_key,
+    DeploymentSpec, Hostname, Mount, Node, NodeId, Placeholder, Placement, ReplicaIndex, ReplicatedVolume, ServiceName,
+    ServiceSpec, Tombstone, VolumeCopy, VolumeName, Writer, is_data_path, store_key,
 };
 
 /// Returns the name that identifies a volume within its deployment: the Docker volume name if the user set one, or else
@@ -101,6 +101,16 @@ impl TrackedData<'_> {
         }
     }
 
+    /// Returns the replication record, if this is a replicated volume.
+    pub(crate) fn replicated<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Option<&'v ReplicatedVolume> {
+        match self {
+            TrackedData::Volume(key) if view.count::<ReplicatedVolume>() > 0 => {
+                view.replicated(&spec.engine_volume(key))
+            }
+            TrackedData::Volume(_) | TrackedData::PerReplica(_) | TrackedData::Path(_) => None,
+        }
+    }
+
     /// See [`DeploymentSpec::is_self_contained_volume`].
     pub(crate) fn is_self_contained(self, spec: &DeploymentSpec) -> bool {
         matches!(self, TrackedData::Volume(key) | TrackedData::PerReplica(key) if spec.is_self_contained_volume(key))
@@ -141,6 +151,11 @@ impl<'a> DataMount<'a> {
     /// Returns the records of the volume or host path.
     pub(crate) fn copies<'v>(&self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         self.tracked.map(|data| data.copies(view, spec)).unwrap_or_default()
+    }
+
+    /// Returns the replication record, if this is a replicated volume.
+    pub(crate) fn replicated<'v>(&self, view: &'v View, spec: &DeploymentSpec) -> Option<&'v ReplicatedVolume> {
+        self.tracked?.replicated(view, spec)
     }
 
     /// Whether this is a volume with the same name for all replicas.

@@ -26,6 +26,7 @@ use jaco_types::{
 
 use super::data_mounts::{DataMount, TrackedData, data_mounts, written_keys};
 use super::data_nodes::fallback_nodes;
+use super::replicated::bound_node;
 
 /// Who owns a candidate copy. Later variants take precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,6 +96,10 @@ pub(super) fn stored_locations(
     mount: &DataMount<'_>,
 ) -> BTreeMap<u32, DataLocation> {
     let service = spec.services.get(name);
+    if let Some(node) = mount.replicated(view, spec).and_then(|record| bound_node(view, &record.volume)) {
+        let replicas = service.map_or(1, |own| own.stopped.as_ref().map_or(own.replicas, |stopped| stopped.replicas));
+        return (0..replicas.max(1)).map(|index| (index, DataLocation { node, ownership: Ownership::Own })).collect();
+    }
     let mut candidates = writer_candidates(view, spec, name, mount);
     let fallback = fallback_nodes(view, spec, name, mount);
     for (ownership, nodes) in [(Ownership::OtherService, fallback.common), (Ownership::Own, fallback.own)] {

@@ -116,8 +116,14 @@ impl CopyEditor<'_> {
         kept.any(|copy| copy.writers.iter().any(|writer| writer.number == index))
     }
 
+    /// Returns the only node that can have a copy, if the data is replicated.
+    fn primary(&self) -> Option<NodeId> {
+        self.view.primary_of(&self.data.replicated(self.view, self.spec)?.volume)
+    }
+
     /// Assigns a replica to the copy on a node, and removes it from all other copies.
     fn add_writer(&mut self, service: Service<'_>, index: u32, node: NodeId) {
+        let node = self.primary().unwrap_or(node);
         self.select((service.0, index));
         let CopyEditor { view, spec, key, .. } = *self;
         let writer = Writer { deployment: spec.name.clone(), service: service.0.clone(), number: index };
@@ -177,7 +183,8 @@ impl CopyEditor<'_> {
     fn may_leave(&self, (name, service): Service<'_>, index: u32, copy: &VolumeCopy) -> bool {
         let is_peer =
             |writer: &Writer| writer.deployment == self.spec.name && writer.service == *name && writer.number != index;
-        self.cluster.abandons_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_peer)
+        let is_chosen = self.cluster.abandons_volumes(copy.node) || self.stays_valid(service);
+        self.primary().is_none() && (is_chosen || copy.writers.iter().any(is_peer))
     }
 
     /// Removes a replica from the writers of the copy on a node, if it may leave. `with_former` also removes writers

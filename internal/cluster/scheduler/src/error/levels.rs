@@ -41,6 +41,8 @@ pub(crate) enum MissingFeature {
     Sandboxes,
     #[error("a node runs a version that does not support `jaco node reboot`; upgrade all nodes first")]
     Reboots,
+    #[error("a node runs a version that does not support `volumes` in jaco.yaml; upgrade all nodes first")]
+    Replication,
     /// Only a warning.
     #[error(
         "`restart` in `depends_on` of {} has no effect yet; upgrade all nodes and apply again",

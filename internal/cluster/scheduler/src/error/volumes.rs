@@ -53,6 +53,8 @@ pub(crate) enum MoveObstacle {
     MissingPath,
     #[error("it mounts a volume that is external or has driver_opts")]
     SpecialVolume,
+    #[error("it mounts a replicated volume; move that volume instead")]
+    Replicated,
     #[error("its network has a fixed subnet")]
     FixedSubnet,
     #[error(

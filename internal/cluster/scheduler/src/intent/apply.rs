@@ -31,6 +31,8 @@ pub struct ApplyRequest {
     /// For a new preview (a temporary copy of a deployment): the nodes that have just confirmed that they have no
     /// volume under its name.
     pub nodes_without_data: BTreeSet<NodeId>,
+    /// For an apply that adds or grows a replicated volume: what the nodes have just reported.
+    pub replication_support: crate::replication::Support,
 }
 
 /// An apply that is ready to be proposed. The caller may set its request id and reply.
@@ -74,6 +76,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     networks::check(&mut transaction, view, spec)?;
     if request.kind == RevisionKind::Apply {
         crate::previews::record_apply(&mut transaction, view, spec, &request.nodes_without_data, request.now_ms)?;
+        crate::replication::record_apply(&mut transaction, view, spec, &request.replication_support)?;
     }
     super::sandboxes::check(&mut transaction, view, spec)?;
     claims::reconcile(&mut transaction, view, name, &claims::desired_claims(spec))?;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, Placement, ServiceName};
 
-use super::volume_users::services_bound_to;
 use crate::cluster::Cluster;
+use crate::data::services_bound_to;
 use crate::facts::Facts;
 
 /// The services that must be co-located with a volume, and the nodes that may run all of them.

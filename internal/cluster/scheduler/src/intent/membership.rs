@@ -53,6 +53,9 @@ fn plan_operation(
         check_node_remains(view, node, &mut transaction)?;
     }
     let existing = view.get::<NodeOperation>(&key);
+    if !force && existing.is_none_or(|existing| existing.timed_out || existing.kind < kind) {
+        crate::replication::check_node_operation(view, node.id, kind)?;
+    }
     // A repeated operation was validated when it was first requested. A drain that becomes a removal is validated
     // again.
     if kind == NodeOperationKind::Remove && existing.is_none_or(|existing| existing.timed_out || existing.kind < kind) {

@@ -19,6 +19,7 @@ use crate::data::{
 };
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
+use crate::replication;
 
 /// A request to abandon a current copy. Its replicas continue with another copy or with an empty volume.
 #[derive(Debug, Clone)]
@@ -82,6 +83,7 @@ pub fn adopt_restored_copies(
             return Err(CopyError::NotAwaited { name: lost.name() }.into());
         };
         check_volumes_not_abandoned(view, *node)?;
+        replication::abandon(&mut transaction, view, &lost.volume, Some(*node), &BTreeSet::new())?;
         transaction.check_unchanged::<VolumeCopy>(lost.key(), view.version::<VolumeCopy>(&lost.key()));
         transaction.delete::<VolumeCopy>(lost.key());
         put_newest(&mut transaction, view, replacement_on(view, lost, *node));
@@ -181,6 +183,13 @@ impl CopyChoice {
             let key = selected_copy.node.to_string();
             transaction.check_unchanged::<NodeOperation>(&key, view.version::<NodeOperation>(&key));
         }
+        replication::abandon(
+            &mut transaction,
+            view,
+            &self.volume,
+            selected_copy.map(|copy| copy.node),
+            &self.absent_on,
+        )?;
         if let Some(old) = old {
             self.abandon(&mut transaction, view, &cluster, old)?;
         }
@@ -317,12 +326,15 @@ impl CopyChoice {
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
         // The volume can be recreated empty on the same node, so the replicas stay there as its writers.
-        if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| stays_on_node(view, replica)) {
+        let is_replicated = view.primary_of(&old.volume).is_some();
+        let stays = !is_replicated && replicas.iter().any(|replica| stays_on_node(view, replica));
+        if self.is_absent(old) && starts_empty && stays {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());
         }
         let is_gone = is_removed || self.is_absent(old);
-        if is_gone || old.is_host_path() {
+        // The record of a replicated volume lists its diverged copies itself.
+        if is_gone || old.is_host_path() || is_replicated {
             transaction
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
                 .delete::<VolumeCopy>(old.key());

@@ -1,34 +1,10 @@
-//! Finds the services that must be co-located with a volume, and the nodes that store their data in it.
-
-use std::collections::BTreeSet;
+//! Finds the nodes that store a service's data in a volume.
 
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Mount, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName};
 
 use crate::data::awaited::is_awaited_by;
 use crate::data::{DataMount, data_locations};
-use crate::dependencies::colocated_services;
-
-/// Returns the services that must be co-located with a volume, directly or through each other.
-pub(super) fn services_bound_to(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
-    let mut pending = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
-    let mut bound: BTreeSet<ServiceName> = pending.iter().map(|(name, _)| (*name).clone()).collect();
-    while let Some((name, service)) = pending.pop() {
-        for (other_name, other) in &spec.services {
-            let shares_volume =
-                || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
-            if !bound.contains(other_name)
-                && (shares_volume()
-                    || colocated_services(service).contains(other_name)
-                    || colocated_services(other).contains(name))
-            {
-                bound.insert(other_name.clone());
-                pending.push((other_name, other));
-            }
-        }
-    }
-    bound
-}
 
 /// Returns the nodes on which a service has, or will find, a volume's data. This includes the data of stopped replicas.
 pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {

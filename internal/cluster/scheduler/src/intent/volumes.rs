@@ -12,9 +12,8 @@ use jaco_types::{
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
-use super::volume_users::services_bound_to;
 use crate::cluster::Cluster;
-use crate::data::{data_mounts, engine_name, mounts, service_entry_key};
+use crate::data::{data_mounts, engine_name, mounts, service_entry_key, services_bound_to};
 use crate::error::{MoveError, MoveObstacle};
 use crate::facts::Facts;
 
@@ -73,6 +72,10 @@ fn obstacle(
         (
             service.container.volumes().any(|key| jaco_types::Placeholder::is_in(&spec.engine_volume(key))),
             MoveObstacle::VolumePerReplica,
+        ),
+        (
+            service.container.volumes().any(|key| view.replicated(&spec.engine_volume(key)).is_some()),
+            MoveObstacle::Replicated,
         ),
         (is_pinned || service.node_rules.unmet_by(to).is_some(), MoveObstacle::Placement),
         (writes_system_path, MoveObstacle::WritesSystemPath),

@@ -65,6 +65,7 @@ fn unmovable(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
         })
     };
     let on_node = view.on_node::<ReplicaDesired>(node).filter(|replica| replica.role == ReplicaRole::Current);
+    let on_node = on_node.filter(|replica| !crate::replication::follows_standby(view, &cluster, replica));
     on_node.filter(has_no_eligible_node).map(|replica| replica.id.clone()).collect()
 }
 
@@ -98,8 +99,9 @@ fn schedulable_nodes(view: &View, except: NodeId) -> Vec<&Node> {
 
 /// Whether a node that is being removed has no replicas left and can be removed from the Raft membership.
 ///
-/// No replica may be assigned to the node and, while the node is alive, none may be running there. With `force`,
-/// replicas that cannot be rescheduled and containers that are still stopping are ignored.
+/// No replica may be assigned to the node and, while the node is alive, none may be running there. Its copies of
+/// replicated volumes must have been replaced. With `force`, those copies, replicas that cannot be rescheduled
+/// and containers that are still stopping are ignored.
 pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     let node = operation.node;
     let is_removal = operation.kind == NodeOperationKind::Remove && !operation.timed_out;
@@ -116,7 +118,8 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
         return has_only_unmovable && (!awaits_move || has_no_target);
     }
     let has_containers = || view.on_node::<ReplicaObserved>(node).next().is_some();
-    assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !has_containers())
+    let is_empty = assigned.next().is_none() && operation.replicas.is_empty();
+    is_empty && !crate::replication::occupied(view, node) && (!is_alive(view, node) || !has_containers())
 }
 
 /// Returns the replicas of a node that wait for their volumes after a forced removal, and the replicas that must be

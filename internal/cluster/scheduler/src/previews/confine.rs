@@ -38,6 +38,9 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     if spec.remove_sandbox_templates() {
         notes.push("sandbox templates are omitted".to_owned());
     }
+    if std::mem::take(&mut spec.replication).values().any(|replication| replication.copies > 1) {
+        notes.push("volumes are not replicated".to_owned());
+    }
     replace_secrets(spec, original, &rules)?;
     routes::assign_subdomains(view, spec, original, label, &mut notes)?;
     isolate_volumes(spec, &rules, &mut notes);

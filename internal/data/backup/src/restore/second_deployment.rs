@@ -133,6 +133,7 @@ impl SecondDeployment {
             requester: requester.clone(),
             request_id: None,
             nodes_without_data: Default::default(),
+            replication_support: Default::default(),
         };
         backups.parts().deployments.dry_run_apply(view, &command)?;
         Ok(SecondDeployment { plan, command })

@@ -42,6 +42,7 @@ async fn apply_with_id(
         requester: Requester::local(),
         request_id,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     deployments.apply(command).await
 }

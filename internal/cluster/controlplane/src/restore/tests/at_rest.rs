@@ -81,6 +81,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         requester: jaco_types::Requester::unscoped("alice", jaco_types::Permissions::ALL),
         request_id: None,
         nodes_without_data: Default::default(),
+        replication_support: Default::default(),
     };
     deployments.apply(apply.clone()).await.unwrap();
     // The search must cover the log before and after a snapshot, and a rotated data key.
