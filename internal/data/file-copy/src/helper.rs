@@ -57,6 +57,13 @@ pub enum Operation {
         /// Whether more sync passes may follow.
         round: SyncPass,
     },
+    /// Replaces an empty directory with another one on the same mount. Does nothing if that has already happened.
+    Rename {
+        /// The directory to move.
+        from: PathBuf,
+        /// The empty directory.
+        to: PathBuf,
+    },
     /// Applies a response to [`Operation::SendChanges`].
     ReceiveChanges,
     /// Like `ReceiveChanges`, for the directory of a single file. The directory keeps its owner, because the daemon's
@@ -127,11 +134,16 @@ fn perform(
         Operation::FinishRestore => restore::finish(&root)?,
         Operation::SendChanges => sender.pass(&root, &mut response)?,
         Operation::Stage { target, round } => sender.pass_into(&root, &target, round)?,
+        Operation::Rename { from, to } => rename(&from, &to).and_then(|()| sync(&root))?,
         Operation::ReceiveChanges => mirror::receive(&root, &mut body)?,
         Operation::ReceiveFileChanges => restore::preserving_metadata(&root, || mirror::receive(&root, &mut body))?,
     }
     io::copy(&mut body, &mut io::sink())?;
     response.flush().map(|()| seeded)
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    if from.try_exists()? { fs::rename(from, to) } else { Ok(()) }
 }
 
 /// Locks the directory until the returned file is dropped.

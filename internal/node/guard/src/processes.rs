@@ -19,6 +19,12 @@ pub trait Processes {
 pub struct ControlGroups;
 
 impl ControlGroups {
+    /// Like [`Processes::kill`], but returns whether every process is known to have received the signal. That is not
+    /// known if `/proc` hides the processes of other users.
+    pub fn kill_with_certainty(containers: &[&str]) -> bool {
+        kill_found(&ControlGroups::find(containers)) && fs::read("/proc/1/cgroup").is_ok()
+    }
+
     /// Returns the processes in the cgroups of these containers, as a map from PID to container ID.
     fn find(containers: &[&str]) -> BTreeMap<i32, String> {
         let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
@@ -46,21 +52,28 @@ fn is_in_container(cgroups: &str, container: &str) -> bool {
 
 impl Processes for ControlGroups {
     fn kill(&mut self, containers: &[&str]) -> usize {
-        let own_pid = i32::try_from(std::process::id()).unwrap_or_default();
         let found = ControlGroups::find(containers);
-        for (pid, container) in found.iter().filter(|(pid, _)| **pid != own_pid) {
-            let Some(id) = Pid::from_raw(*pid) else { continue };
-            let pidfd = pidfd_open(id, PidfdFlags::empty());
-            // The PID may have been reused, so check the cgroups again after opening the pidfd.
-            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            if is_in_container(&cgroups, container)
-                && let Err(error) = kill(id, pidfd)
-            {
-                crate::journal::log(&format!("cannot kill process {pid} of container {container}: {error}"));
-            }
-        }
+        kill_found(&found);
         found.len()
     }
+}
+
+/// Returns whether every process has received the signal.
+fn kill_found(found: &BTreeMap<i32, String>) -> bool {
+    let (own_pid, mut are_all_killed) = (i32::try_from(std::process::id()).unwrap_or_default(), true);
+    for (pid, container) in found.iter().filter(|(pid, _)| **pid != own_pid) {
+        let Some(id) = Pid::from_raw(*pid) else { continue };
+        let pidfd = pidfd_open(id, PidfdFlags::empty());
+        // The PID may have been reused, so check the cgroups again after opening the pidfd.
+        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        if is_in_container(&cgroups, container)
+            && let Err(error) = kill(id, pidfd)
+        {
+            crate::journal::log(&format!("cannot kill process {pid} of container {container}: {error}"));
+            are_all_killed = false;
+        }
+    }
+    are_all_killed
 }
 
 /// Kills a process through its pidfd. An old kernel or a seccomp filter may deny the pidfd. The process must be killed

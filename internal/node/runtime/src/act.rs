@@ -215,6 +215,9 @@ impl StepRunner {
                     tracing::debug!(replica = %job.id, %error, "cannot record the replica's anonymous volumes yet");
                 }
                 self.confirm_start(job).await.map_err(|denied| denied_step(job, &denied))?;
+                let permit = self.files.gates.permit_start(&self.files.store.view(), container, &job.volumes());
+                let _permit =
+                    permit.ok_or_else(|| StepError::Denied("a replicated volume is unavailable".to_owned()))?;
                 self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_starts);
                 Ok(())

@@ -6,8 +6,10 @@
 
 mod containers;
 mod files;
+mod replication;
 mod volumes;
 
 pub(crate) use containers::{HookError, OneOffError, SandboxError};
 pub(crate) use files::{FileError, HelperError, SecretError};
+pub(crate) use replication::ReplicationError;
 pub(crate) use volumes::{FreezeError, MissingData, UnusableVolume, VolumeError};

@@ -10,9 +10,11 @@ mod changed_files;
 mod copies;
 pub(crate) mod data_mounts;
 pub(crate) mod freezer;
+pub(crate) mod gates;
 pub(crate) mod helper;
 pub(crate) mod host_paths;
 pub(crate) mod layout;
+pub(crate) mod links;
 mod maintenance;
 mod provide;
 pub(crate) mod replaced;
@@ -50,6 +52,8 @@ pub struct FileOptions {
     pub engine_socket: PathBuf,
     /// The store of project file archives.
     pub blobs: Option<Arc<Blobs>>,
+    /// Stores the copies of replicated volumes.
+    pub storage: Option<Arc<dyn jaco_replication::Storage>>,
 }
 
 /// Manages the files of this node's replicas.
@@ -70,6 +74,7 @@ pub(crate) struct Files {
     pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
     pub(crate) uptime_hours: replaced::UptimeHours,
     pub(crate) cached_copies: cached::CachedCopies,
+    pub(crate) gates: gates::Gates,
 }
 
 impl Files {

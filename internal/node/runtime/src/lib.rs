@@ -70,8 +70,8 @@ pub use plan::{Facts, NodeRecords, Plan, ReplicaMemory, Step, WantedReplica, Wor
 pub use port_probe::PortProbe;
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
 pub use runtime::{
-    ComposeUse, ComposeVolume, ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime,
-    RuntimeError, Settled, StagedVolume,
+    ComposeUse, ComposeVolume, ConversionProgress, CopyStatus, ExecHandle, Execution, HangUp, Intervention,
+    ListedVolume, OpenVolume, Options, Runtime, RuntimeError, Settled, StagedVolume,
 };
 pub use specs::{NoDecryption, SpecDecryptor};
 pub use stored_logs::{NoStoredLogs, StoredLogs};

@@ -14,6 +14,7 @@ mod open_volume;
 mod pre_backup;
 mod reconciler;
 mod relevance;
+mod replication;
 mod report;
 mod sandboxes;
 mod shutdown;
@@ -55,6 +56,7 @@ pub use freeze::{Settled, StagedVolume};
 pub use hang_up::HangUp;
 pub use interventions::Intervention;
 pub use open_volume::OpenVolume;
+pub use replication::{ConversionProgress, CopyStatus};
 pub use volumes::ListedVolume;
 
 /// The dependencies and settings of a runtime.
@@ -160,6 +162,7 @@ pub(crate) struct Shared {
     interventions: watch::Sender<interventions::Interventions>,
     frozen: freeze::FrozenContainers,
     shutdown: watch::Sender<shutdown::Shutdown>,
+    replication: replication::Replication,
     /// The daemon-managed directories that containers mount, or `None` until all containers are known.
     mounted_directories: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
     /// The containers' anonymous volumes and writable file mounts, or `None` until all containers are known.
@@ -194,6 +197,7 @@ impl Runtime {
             compose_projects: Default::default(),
             uptime_hours: Default::default(),
             cached_copies: Default::default(),
+            gates: Default::default(),
         };
         let runner = StepRunner {
             files,
@@ -233,6 +237,7 @@ impl Runtime {
                 interventions: watch::Sender::default(),
                 frozen: freeze::FrozenContainers::default(),
                 shutdown: watch::Sender::default(),
+                replication: replication::Replication::default(),
                 mounted_directories: watch::Sender::default(),
                 all_mounts: watch::Sender::default(),
             }),

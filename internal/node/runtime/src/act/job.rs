@@ -94,6 +94,12 @@ impl Target {
 }
 
 impl Job {
+    /// Returns the Docker names of the named volumes that the replica mounts.
+    pub(crate) fn volumes(&self) -> BTreeSet<String> {
+        let Some((target, service)) = self.target.as_ref().zip(self.service()) else { return BTreeSet::new() };
+        service.container.volumes().map(|key| target.spec.engine_volume(key)).collect()
+    }
+
     pub(super) fn service(&self) -> Option<&ServiceSpec> {
         let target = self.target.as_ref()?;
         target.spec.services.get(&target.desired.service)

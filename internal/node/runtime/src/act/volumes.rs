@@ -4,7 +4,7 @@ use jaco_types::{DeploymentSpec, UserError, VolumeName, VolumeSpec, label};
 
 use super::StepRunner;
 use crate::engine::{EngineError, NewVolume, Volume};
-use crate::error::UnusableVolume;
+use crate::error::{ReplicationError, UnusableVolume};
 use crate::files::layout::Location;
 use crate::files::state_file::{Phase, StateFile};
 
@@ -21,7 +21,8 @@ fn unusable_reason(found: &Volume, cluster_id: &str, deployment: &str, spec: &Vo
         return Some(UnusableVolume::OwnedByOtherDeployment { name, owner: owner.clone() });
     }
     // The options may bind mount a host path that the author of this spec is not permitted to mount.
-    if found.options != spec.driver_opts {
+    let is_link = found.link_target().is_some() && spec.driver_opts.is_empty();
+    if found.options != spec.driver_opts && !is_link {
         return Some(UnusableVolume::OptionsMismatch { name });
     }
     None
@@ -51,6 +52,11 @@ impl StepRunner {
             None => {}
         }
         let layout = &self.files.options.layout;
+        let state_file = StateFile::read(layout, &Location::Volume(name.clone())).await.ok().flatten();
+        let is_converting = state_file.is_some_and(|state_file| state_file.converting.is_some());
+        if is_converting || self.files.store.view().primary_of(&name) == Some(self.files.node) {
+            return Ok(Err(ReplicationError::Unavailable(name).into()));
+        }
         if layout.files.is_absolute()
             && let Err(error) = StateFile::in_phase(Phase::New).write(layout, &Location::Volume(name.clone())).await
         {

@@ -57,7 +57,7 @@ impl Files {
         };
         let Some((location, volume)) = found else { return Ok(None) };
         let state_file = StateFile::read(&self.options.layout, &location).await?.unwrap_or_default();
-        Ok(Some(FoundVolume { location, volume, state_file }))
+        Ok((!self.is_unusable(&volume, &state_file)).then_some(FoundVolume { location, volume, state_file }))
     }
 
     /// Whether the volume exists on this node and is not still waiting for its content to arrive.
@@ -75,7 +75,10 @@ impl Files {
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
         let local_copies = self.anonymous_data_of(view, spec, replica);
-        crate::restored_node::check_data(view, self.node, service, !local_copies.is_empty())?;
+        // A replicated volume is never promoted with data from a snapshot.
+        if service.container.volumes().all(|key| view.primary_of(&spec.engine_volume(key)).is_none()) {
+            crate::restored_node::check_data(view, self.node, service, !local_copies.is_empty())?;
+        }
         let named = service.container.volumes().filter_map(|key| {
             Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.is_self_contained_volume(key)))
         });

@@ -57,7 +57,7 @@ struct FrameReader {
     buffer: BytesMut,
 }
 
-pub(super) fn mount_path(index: usize) -> String {
+pub(crate) fn mount_path(index: usize) -> String {
     format!("/data/{index}")
 }
 

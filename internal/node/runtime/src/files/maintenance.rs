@@ -119,21 +119,26 @@ impl Files {
                 Ok(())
             }
             Location::Volume(name) => {
-                // Poll, because a replica or helper container that just exited is removed a moment later, and helpers
-                // generate no events. A helper that is measuring the volume may run for longer.
-                let mut attempts = tokio::time::interval(Duration::from_millis(250));
-                let deadline = tokio::time::Instant::now()
-                    + crate::container::DEFAULT_GRACE_PERIOD * 2
-                    + super::anonymous_data::MEASURE_TIMEOUT;
-                while let Err(error) = self.engine.remove_volume(name).await {
-                    let is_still_mounted = matches!(error, EngineError::Conflict { .. });
-                    if !is_still_mounted || attempts.tick().await > deadline {
-                        return Err(error.into());
-                    }
-                }
+                self.remove_docker_volume(name).await?;
                 StateFile::remove(layout, location)
             }
         }
+    }
+
+    /// Polls, because a replica or helper container that just exited is removed a moment later, and helpers generate no
+    /// events. A helper that is measuring the volume may run for longer.
+    pub(crate) async fn remove_docker_volume(&self, name: &str) -> Result<(), UserError> {
+        let mut attempts = tokio::time::interval(Duration::from_millis(250));
+        let deadline = tokio::time::Instant::now()
+            + crate::container::DEFAULT_GRACE_PERIOD * 2
+            + super::anonymous_data::MEASURE_TIMEOUT;
+        while let Err(error) = self.engine.remove_volume(name).await {
+            let is_still_mounted = matches!(error, EngineError::Conflict { .. });
+            if !is_still_mounted || attempts.tick().await > deadline {
+                return Err(error.into());
+            }
+        }
+        Ok(())
     }
 
     /// Clears the partial copy that a failed move left on this node.
@@ -151,7 +156,7 @@ impl Files {
             && is_partial().await
         {
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::Clear, empty_body()).await?;
-            StateFile::in_phase(Phase::New).write(layout, &location).await?;
+            self.write_state(&location, StateFile::in_phase(Phase::New)).await?;
         }
         Ok(())
     }

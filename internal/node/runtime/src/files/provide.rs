@@ -12,7 +12,7 @@ use super::Files;
 use super::helper::{empty_body, file_chunks};
 use super::layout::{Location, is_copied};
 use super::state_file::{Phase, StateFile, create_private_dir, stamp};
-use crate::error::FileError;
+use crate::error::{FileError, ReplicationError};
 
 /// The point in a container's lifecycle at which files are provided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,9 +102,11 @@ impl Files {
                 }
                 None if state_file.phase == Phase::InUse && !state_file.is_from_compose => {}
                 None => {
-                    StateFile { phase: Phase::InUse, is_from_compose: false, ..state_file }
-                        .write(&self.options.layout, &location)
-                        .await?
+                    self.write_state(
+                        &location,
+                        StateFile { phase: Phase::InUse, is_from_compose: false, ..state_file },
+                    )
+                    .await?;
                 }
             }
         }
@@ -183,9 +185,12 @@ impl Files {
                 StateFile::in_phase(Phase::New)
             }
         };
+        if state_file.converting.is_some() {
+            return Err(ReplicationError::Unavailable(location.source()).into());
+        }
         if std::mem::take(&mut state_file.restore_pending) {
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::FinishRestore, empty_body()).await?;
-            state_file.clone().write(&self.options.layout, location).await?;
+            self.write_state(location, state_file.clone()).await?;
         }
         match state_file.phase {
             Phase::New | Phase::InUse => {}
@@ -219,9 +224,7 @@ impl Files {
             })?;
             let copy_stamp =
                 if let (Location::Directory(path), true) = (&location, is_seed) { stamp(path) } else { None };
-            StateFile { phase: Phase::InUse, seeded, copy_stamp, ..state_file }
-                .write(&self.options.layout, &location)
-                .await?;
+            self.write_state(&location, StateFile { phase: Phase::InUse, seeded, copy_stamp, ..state_file }).await?;
         }
         Ok(())
     }

@@ -50,6 +50,10 @@ pub(crate) struct StateFile {
     pub(crate) restore_pending: bool,
     /// Whether this is a copy of a Docker Compose volume that no container has used yet. A newer copy may replace it.
     pub(crate) is_from_compose: bool,
+    /// The ID of a replication record whose phase this node may have changed, without having replaced the Docker volume
+    /// accordingly. No container may use the volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) converting: Option<u64>,
     /// The path in the project, for messages.
     pub(crate) path: String,
     /// The archive that was unpacked last.

@@ -141,7 +141,7 @@ impl Runtime {
 
 impl OpenVolume {
     async fn write_state(&mut self, state_file: StateFile) -> Result<(), UserError> {
-        state_file.write(&self.shared.runner.files.options.layout, &self.location).await
+        self.shared.runner.files.write_state(&self.location, state_file).await
     }
 
     fn is_file(&self) -> bool {

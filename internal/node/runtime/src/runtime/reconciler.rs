@@ -159,6 +159,7 @@ impl Reconciler {
         network.mark_changed();
         let mut interventions = self.shared.interventions.subscribe();
         let mut shutdown = self.shared.shutdown.subscribe();
+        let mut gates = self.shared.runner.files.gates.0.subscribe();
         let mut wake_at = self.pass();
         loop {
             heartbeat.beat();
@@ -177,6 +178,7 @@ impl Reconciler {
                 () = fencing::renewed(renewals) => {}
                 Ok(()) = interventions.changed() => {}
                 Ok(()) = shutdown.changed() => {}
+                Ok(()) = gates.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
             // One pass handles everything that has arrived so far.
@@ -298,7 +300,8 @@ impl Reconciler {
         self.deployments.clone_from(&records.deployments);
         let users = VolumeUsers { records, containers: &self.containers, busy: &self.busy };
         self.shared.interventions.send_if_modified(|all| all.advance_locks(&users));
-        let locked_volumes = self.shared.interventions.borrow().locked_volumes();
+        let mut locked_volumes = self.shared.interventions.borrow().locked_volumes();
+        locked_volumes.extend(self.follow_gates(records));
         let frozen_replicas = self.shared.interventions.borrow().settled_replicas(records, &self.containers);
         self.shared.shutdown.send_if_modified(|shutdown| shutdown.begin(now.mono_ms, self.containers.values()));
         let shutdown_since_ms = self.shared.shutdown.borrow().since_ms();
@@ -328,7 +331,11 @@ impl Reconciler {
             self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, complete) != complete);
         }
         let guarded = fencing::guarded(&world, &plan);
-        let jobs: Vec<Job> = plan.steps.into_iter().map(|(id, step)| job(&world, cluster, api, id, step)).collect();
+        let mut jobs: Vec<Job> = plan.steps.into_iter().map(|(id, step)| job(&world, cluster, api, id, step)).collect();
+        let unavailable = self.shared.runner.files.gates.unavailable(records.view);
+        jobs.retain(|job| {
+            !matches!(job.step, Step::Create | Step::Start { .. }) || job.volumes().is_disjoint(&unavailable)
+        });
         let observed = report::observe_all(&mut world);
         let present = world.present;
         self.report(records, &observed, &present, now);

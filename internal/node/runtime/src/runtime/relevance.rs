@@ -22,7 +22,7 @@ pub(super) fn concerns(event: &Event, node: NodeId, deployments: &BTreeSet<Deplo
 fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<DeploymentName>) -> bool {
     let Some(kind) = change.known_kind() else { return false };
     match kind {
-        Kind::ClusterMeta | Kind::RegistryCredential => true,
+        Kind::ClusterMeta | Kind::RegistryCredential | Kind::ReplicatedVolume => true,
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation | Kind::Tombstone | Kind::NodeMark => {
             *change.key == *node.to_string()
         }
@@ -73,7 +73,6 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::DnsZone
         | Kind::DnsName
         | Kind::Reboot
-        | Kind::ReplicatedVolume
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

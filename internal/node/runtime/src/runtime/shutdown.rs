@@ -50,6 +50,11 @@ impl Shutdown {
 impl Runtime {
     /// Stops this node's containers and starts no more. The next daemon process restarts them.
     pub async fn shut_down(&self) {
+        self.stop_containers().await;
+        self.stop_replication().await;
+    }
+
+    async fn stop_containers(&self) {
         let mut state = self.shared.shutdown.subscribe();
         self.shared.shutdown.send_replace(Shutdown::Requested);
         let ack = tokio::time::timeout(ACK_TIMEOUT, state.wait_for(|state| *state != Shutdown::Requested)).await;

@@ -44,7 +44,7 @@ impl Runtime {
         let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
             let state_file = self.shared.state_file(&Location::Volume(volume.name.clone())).await?;
-            if !is_staging_copy(&volume) {
+            if !is_staging_copy(&volume) && !files.is_unusable(&volume, &state_file) {
                 found.push((volume, state_file));
             }
         }

@@ -1,14 +1,16 @@
 //! Starts the steps of a plan, and handles their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jaco_types::{ErrorCode, RegistryCredential, ReplicaId, ReplicaState};
 
 use super::{Reconciler, TaskResult};
 use crate::act::{Job, Outcome, StepError};
+use crate::engine::Container;
+use crate::labels::replica_of;
 use crate::now::Now;
-use crate::plan::{ImageState, Problem, Step};
+use crate::plan::{ImageState, NodeRecords, Problem, Step};
 use crate::progress::count;
 use crate::pull::PullError;
 
@@ -62,6 +64,28 @@ impl Reconciler {
                 (memory.retry_at, memory.failed_steps) = (None, 0);
             }
         }
+    }
+
+    /// Publishes which containers use the replicated volumes, and returns the volumes on which none may run.
+    pub(super) fn follow_gates(&mut self, records: &NodeRecords<'_>) -> BTreeSet<String> {
+        let gates = &self.shared.runner.files.gates;
+        let is_active = |container: &&Container| {
+            let is_changing = |id| self.busy.contains(&id) || records.blocked.contains(&id);
+            container.is_up() || replica_of(container).is_some_and(is_changing)
+        };
+        gates.publish_users(|volume| {
+            let volumes = BTreeSet::from([volume.to_owned()]);
+            let mounting = self.containers.values().filter(|container| container.mounts_any(&volumes));
+            mounting.filter(is_active).map(|container| container.id.clone()).collect()
+        });
+        let closed = gates.closed();
+        // The agent may have killed them, which is not their failure.
+        for container in self.containers.values().filter(|container| container.mounts_any(&closed)) {
+            if let Some(memory) = replica_of(container).and_then(|id| self.memory.get_mut(&id)) {
+                memory.expected_stops.insert(container.id.clone());
+            }
+        }
+        closed
     }
 
     fn pull(&mut self, job: Job) {

@@ -53,6 +53,7 @@ impl Recorder {
             executable: "/usr/bin/jacod".into(),
             engine_socket: "/run/engine.sock".into(),
             blobs: None,
+            storage: None,
         };
         let runtime = Runtime::new(Options { files, ..Options::for_test(engine, bench.store, NODE) });
         Recorder { runtime, bodies, _server: server, _dir: dir }
