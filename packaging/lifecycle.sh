@@ -63,7 +63,7 @@ first_start() {
 
 # The guard is left alone: it must still end exclusive containers, and then it ends by itself.
 before_remove() {
-    for unit in jaco-backup.timer jaco-reboot.socket jaco-upgrade.socket jaco.socket jaco.service jaco-data-plane.socket jaco-network.socket jaco-network.service jaco-guard.socket; do
+    for unit in jaco-backup.timer jaco-reboot.socket jaco-upgrade.socket jaco.socket jaco.service jaco-data-plane.socket jaco-network.socket jaco-network.service jaco-replication.socket jaco-replication.service jaco-guard.socket; do
         ! has_systemd || systemctl stop "$unit" 2>/dev/null || true
         systemctl disable --quiet "$unit" 2>/dev/null || true
     done

@@ -49,7 +49,8 @@ pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<Fil
     // The kernel appends this suffix after an upgrade has replaced the file.
     let executable = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
     let engine_socket = std::path::absolute(&config.docker_socket)?;
-    Ok(FileOptions { layout: layout(config), executable, engine_socket, blobs: Some(blobs) })
+    let storage = Some(crate::replication::storage(config));
+    Ok(FileOptions { layout: layout(config), executable, engine_socket, blobs: Some(blobs), storage })
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, blobs: &Arc<Blobs>) {

@@ -37,6 +37,7 @@ mod reboot;
 mod recover;
 #[cfg(test)]
 mod released;
+mod replication;
 mod restore;
 mod restore_repository;
 mod runtime;
@@ -131,6 +132,9 @@ enum Command {
     /// Run the daemon's network operations that require root.
     #[command(hide = true)]
     NetworkHelper,
+    /// Run the daemon's operations on replicated volumes, which require root.
+    #[command(hide = true)]
+    ReplicationHelper,
     /// Serve the ingress, published ports and DNS.
     ///
     /// The daemon starts this command.
@@ -214,6 +218,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Command::VerifyBackup(arguments) => return Ok(finish(verify_backup::run(arguments), arguments.json)),
         Command::CleanNetwork => network::commands::clean(&config()?)?,
         Command::NetworkHelper => network::commands::helper(&config()?)?,
+        Command::ReplicationHelper => replication::run_helper(&config()?)?,
         Command::DataPlane => data_plane::run()?,
         Command::Guard(arguments) => fencing::guard(arguments)?,
         Command::FilesHelper => jaco_file_copy::helper::serve(std::io::stdin().lock(), raw_output()?)?,

@@ -36,6 +36,7 @@ mod problems;
 #[cfg(test)]
 mod released;
 mod replicas;
+mod replication;
 mod revocations;
 #[cfg(test)]
 mod tests;
@@ -182,6 +183,8 @@ impl Metrics {
         )));
         let findings = self.detector.detect(&self.replicated_store.view(), Selection::default()).await;
         measured.register_collector(Box::new(problems::Problems(findings.into_visible().collect())));
+        let volumes = self.detector.replicated_volumes(&self.replicated_store.view()).await;
+        measured.register_collector(Box::new(replication::ReplicatedVolumes(volumes)));
         self.data_plane.refresh_stats().await;
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;

@@ -18,6 +18,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct NodeSources {
     /// The sampled health data, without the log export status.
     pub(crate) sampled: watch::Receiver<v1::Vitals>,
+    pub(crate) runtime: std::sync::Arc<jaco_runtime::Runtime>,
     pub(crate) logs: Logs,
     pub(crate) sandboxes: Option<jaco_sandboxes::Sandboxes>,
     pub(crate) replicated_store: ReplicatedStore,
@@ -30,7 +31,8 @@ impl Sources for NodeSources {
         let log_export =
             failure.map(|failure| v1::vitals::ExportFailure { reason: failure.reason, since_ms: failure.since_ms });
         let failing_templates = self.sandboxes.as_ref().map(jaco_sandboxes::Sandboxes::failures).unwrap_or_default();
-        v1::Vitals { log_export, failing_templates, ..self.sampled.borrow().clone() }
+        let replicated_copies = crate::replication::copy_statuses(&self.runtime);
+        v1::Vitals { log_export, failing_templates, replicated_copies, ..self.sampled.borrow().clone() }
     }
 
     fn fetch_health<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {

@@ -13,8 +13,8 @@ use sd_notify::NotifyState;
 
 /// The names of the control socket among inherited descriptors: the unit's `FileDescriptorName=`, or its default.
 const CONTROL: &[&str] = &["jaco.socket", "control"];
-/// The name of the network helper's socket.
-const HELPER: &str = "network-helper";
+/// The names of the helpers' sockets.
+const HELPERS: &[&str] = &["network-helper", "replication-helper"];
 /// The control socket's mode: only its owner and group may use it.
 const CONTROL_MODE: u32 = 0o660;
 /// The group that may use the control socket.
@@ -85,7 +85,7 @@ impl Inherited {
     }
 
     pub(crate) fn helper(&mut self) -> Option<std::os::unix::net::UnixListener> {
-        self.take_named(&[HELPER]).pop().map(Into::into)
+        self.take_named(HELPERS).pop().map(Into::into)
     }
 
     /// Returns the sockets that an earlier daemon left in systemd's file descriptor store.

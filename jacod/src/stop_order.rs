@@ -68,7 +68,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,
     // The leader leaves a floating IP on this node as long as it sends heartbeats, so it must be renewed until then.
-    &[FAILOVER],
+    &[FAILOVER, crate::replication::REPLICATION],
     // All other tasks need the connections between nodes and the store.
     &[UNUSED_CONNECTIONS, SESSION, NODE_PORT, STORE],
 ];

@@ -22,6 +22,10 @@ impl Disk for LocalDisk {
         Box::pin(async { Ok(self.0.volumes().await?.into_iter().map(describe).collect()) })
     }
 
+    fn replication_space(&self) -> Call<'_, u64> {
+        Box::pin(self.0.replication_support())
+    }
+
     fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         let describe = |found: jaco_runtime::ComposeVolume| {
             let project = project.to_owned();

@@ -22,6 +22,7 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
     // As long as a container may remain, keep the firewall rules, and the container list of `jacod guard`, which stops
     // exclusive replicas.
     if remove_containers(config, cluster_id).await {
+        crate::replication::detach_all(config).await;
         if let Err(error) = crate::fencing::guard_dir(config).write(&jaco_guard::GuardSpec::default()) {
             tracing::warn!(%error, "cannot clear the lease and container list of the watchdog (`jacod guard`)");
         }

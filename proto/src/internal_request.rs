@@ -51,6 +51,7 @@ internal_requests! {
     ReadBlob(BlobPiece) -> BlobPiece;
     ReadHistory(NodeHistoryRequest) -> NodeHistory;
     ReadImageBlob(ImageBlobRequest) -> ImagePiece;
+    ProbeReplication(ProbeReplicationRequest) -> ProbeReplicationResponse;
     ReadVitals(VitalsRequest) -> Vitals;
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
     Relocate(RelocateRequest) -> RelocateResponse;

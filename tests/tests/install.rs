@@ -76,6 +76,8 @@ fn install(prefix: &str, libraries: &str) {
         "jaco-network.socket",
         "jaco-reboot.service",
         "jaco-reboot.socket",
+        "jaco-replication.service",
+        "jaco-replication.socket",
         "jaco-upgrade.service",
         "jaco-upgrade.socket",
     ];
@@ -95,6 +97,7 @@ fn install(prefix: &str, libraries: &str) {
         ("jaco-data-plane@.service", "jacod data-plane"),
         ("jaco-guard.service", "jacod guard --dir /run/jaco/guard"),
         ("jaco-network.service", "jacod network-helper"),
+        ("jaco-replication.service", "jacod replication-helper"),
         ("jaco-upgrade.service", "jaco upgrade-helper"),
     ];
     for unit in units.iter().filter(|unit| unit.ends_with(".service") && **unit != "jaco-reboot.service") {

@@ -1,5 +1,6 @@
 //! Implements `apply`, which creates the next revision of a deployment from `jaco.yaml` and the compose files.
 
+mod conversions;
 mod older_daemons;
 mod plan;
 
@@ -125,7 +126,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         plan.upload.run(&client, invocation).await?;
         copy_from_compose(&client, plan.copies, invocation).await?;
     }
-    let wait_deadline = invocation.deadline(WAIT_TIMEOUT);
+    let mut wait_deadline = invocation.deadline(WAIT_TIMEOUT);
     let response = client.apply(request.clone(), invocation.deadline(NORMAL_TIMEOUT)).await;
     let response = if arguments.dry_run { older_daemons::check(&request, response)? } else { response? };
     if arguments.dry_run {
@@ -148,7 +149,17 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         return if view.changed && arguments.exit_code { Err(Failure::Code(EXIT_CODE_DIFFERENCES)) } else { Ok(()) };
     }
     if !arguments.wait {
+        if !response.converting_volumes.is_empty() && invocation.is_text_output() {
+            invocation.note("The volumes are being copied in the background; `jaco volume list` shows the progress.");
+        }
         return invocation.printer().show(&Applied::new(response, None, manifest.remarks)?);
+    }
+    if !response.converting_volumes.is_empty() {
+        if let Err(error) = conversions::wait(&client, &response.converting_volumes, invocation).await {
+            invocation.printer().show(&Applied::new(response, None, manifest.remarks)?)?;
+            return Err(error.into());
+        }
+        wait_deadline = invocation.deadline(WAIT_TIMEOUT);
     }
     let target = Target {
         deployment: response.deployment.clone(),

@@ -177,7 +177,8 @@ async fn use_copy(
     listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let copy = selector.copy_to_use(listing)?;
+    let replicated = selector.replicated_copy(listing).filter(|_| selector.node.is_some());
+    let copy = replicated.map_or_else(|| selector.copy_to_use(listing), Ok)?;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
         take: copy.host.clone(),
@@ -262,6 +263,11 @@ async fn move_to(
     let volume = find_copy(selector, listing, command, invocation)?;
     Transfer::of_volume(client, volume, command, invocation).await?.next().await?;
     let name = name(volume);
+    if listing.replicated.iter().any(|replicated| replicated.engine_name == volume.engine_name) {
+        let text =
+            format!("Moved {name} to {to}, along with all other volumes of its services. They are starting there.");
+        return print_result(text, &name, to, invocation);
+    }
     let text = format!(
         "Moved {name} to {to}, along with all other volumes of its services.\nThe services are starting there; a \
          service that had completed runs again.\n`jaco volume list` shows the outdated copies. Remove each one, for \
@@ -278,8 +284,13 @@ async fn remove(
     listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let volume = find_copy(selector, listing, VolumeCommand::Remove, invocation)?;
-    countdown.warn_and_wait(&[data_loss::removal_warning(volume, listing)], invocation).await;
+    let replicated = selector.replicated_copy(listing);
+    let (volume, warning) = match &replicated {
+        Some(copy) => (copy, data_loss::replicated_removal_warning(copy)),
+        None => find_copy(selector, listing, VolumeCommand::Remove, invocation)
+            .map(|copy| (copy, data_loss::removal_warning(copy, listing)))?,
+    };
+    countdown.warn_and_wait(&[warning], invocation).await;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
     let name = name(volume);
     print_result(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)

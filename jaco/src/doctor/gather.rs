@@ -26,7 +26,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORD_BYTES: usize = 1024;
 
 /// The units that a package installs.
-const UNITS: [&str; 12] = [
+const UNITS: [&str; 14] = [
     "jaco-data-plane.socket",
     "jaco-data-plane@.service",
     "jaco-guard.service",
@@ -35,6 +35,8 @@ const UNITS: [&str; 12] = [
     "jaco-network.socket",
     "jaco-reboot.service",
     "jaco-reboot.socket",
+    "jaco-replication.service",
+    "jaco-replication.socket",
     "jaco-upgrade.service",
     "jaco-upgrade.socket",
     "jaco.service",

@@ -16,8 +16,8 @@ use jaco_state::{Store, Transaction};
 use jaco_task::{OnExit, Supervisor, TaskContext};
 use jaco_testkit::{cluster_meta, deployed, deployment_spec, ready_node, replica_desired, replica_observed, service};
 use jaco_types::{
-    Actor, BackupResult, BackupSubject, CustomCertificate, DeploymentSpec, Domain, Mount, NodeId, ReplicaObserved,
-    ReplicaState, VolumeCopy, VolumeName,
+    Actor, BackupResult, BackupSubject, CustomCertificate, DeploymentSpec, Domain, Mount, NodeId, Pair,
+    ReplicaObserved, ReplicaState, ReplicatedVolume, VolumeCopy, VolumeName,
 };
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -99,6 +99,7 @@ fn one_of_each_record() -> Transaction {
     let issued = jaco_testkit::blank_certificate();
     transaction.put(CustomCertificate { name: name.clone(), domains: vec![name], issued });
     let copy = VolumeCopy::new("jaco_shop_data".into(), NODE, jaco_testkit::deployment_name("shop"), "data".into());
+    transaction.put(ReplicatedVolume::new(0, &copy, 1 << 30, Pair::new(NODE, ReplicatedVolume::NO_NODE)));
     transaction.put(VolumeCopy { is_written: true, ..copy });
     transaction.put(jaco_testkit::backup_settings("/backups"));
     transaction.put(BackupResult { succeeded_at_ms: Some(1), ..BackupResult::new(BackupSubject::Store) });
@@ -131,7 +132,8 @@ struct CutOff;
 
 impl jaco_problems::Sources for CutOff {
     fn local_health(&self) -> jaco_proto::v1::Vitals {
-        Default::default()
+        let copy = jaco_proto::v1::ReplicatedCopyStatus { free_bytes: Some(1), ..Default::default() };
+        jaco_proto::v1::Vitals { replicated_copies: [(0, copy)].into(), ..Default::default() }
     }
 
     fn fetch_health<'a>(

@@ -33,6 +33,7 @@ mod property;
 mod reasons;
 mod removed_hosts;
 mod replicas;
+mod replication;
 mod rolling;
 mod rollouts;
 mod sandboxes;

@@ -1,6 +1,6 @@
 //! Backs up, restores, moves and removes the volumes on this node.
 //!
-//! A volume is stored on one node's disk and is not replicated. The main risk is therefore a container that starts on
+//! A plain volume is stored on one node's disk, and a replicated one looks like that on its primary. The main risk is therefore a container that starts on
 //! the wrong data, such as an empty volume or the copy that a move left behind, and accepts writes there. The node's
 //! [`Disk`] and its [`Peers`] are behind traits, so tests can run the entire move protocol in one process.
 //!

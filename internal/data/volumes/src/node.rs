@@ -26,6 +26,12 @@ pub type VolumeLock = Box<dyn Send + Sync>;
 pub trait Disk: Send + Sync + 'static {
     /// Returns all cluster-managed volumes.
     fn list(&self) -> Call<'_, Vec<v1::Volume>>;
+    /// Returns the bytes that are available for copies of replicated volumes. The error says why the node cannot store
+    /// any.
+    fn replication_space(&self) -> Call<'_, u64> {
+        Box::pin(async { Ok(0) })
+    }
+
     /// Returns the volumes that Docker Compose created for a project.
     fn compose_volumes<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Copies a Docker Compose volume into a new cluster volume. Fails while a container is running on the source.

@@ -9,7 +9,10 @@ use jaco_admission::{
 use jaco_controlplane::{Applied, ApplyCommand, Deployments, PinMode, authorize_unpinned_images};
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Node, UserError};
+use jaco_types::{
+    BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Node, ReplicatedVolume, ReplicationPhase,
+    UserError,
+};
 
 use crate::caller::Identity;
 use crate::request_id::request_id;
@@ -116,6 +119,7 @@ impl Api {
         let Admitted { request, spec, mut remarks, .. } = admitted;
         remarks.extend(remarks_on_spec(view, &view.scoped_to(&caller.deployments), &spec));
         let command = ApplyCommand {
+            replication_support: self.replication_support(view, &spec).await,
             spec,
             jaco_yaml: request.jaco_yaml,
             compose_yaml: request.compose_yaml,
@@ -137,6 +141,7 @@ impl Api {
         remarks.extend(render::downtime_remarks(view, &applied.after));
         Ok(v1::ApplyResponse {
             compose_volumes: admitted.compose_volumes,
+            converting_volumes: converting_volumes(view, &self.parts().store.view(), &applied.after.name),
             needed_builds: admitted.needed_builds,
             preview: render::preview(&self.parts().store.view(), &applied.after, self.now_ms()),
             ..apply_response(&applied, diff, remarks)
@@ -175,8 +180,20 @@ fn remarks_on_spec(view: &View, scoped_view: &View, spec: &DeploymentSpec) -> Ve
     remarks.extend(render::unmounted_data_remarks(scoped_view, spec));
     remarks.extend(render::shared_data_remarks(scoped_view, spec));
     remarks.extend(render::scaling_remarks(scoped_view, spec));
+    remarks.extend(render::replication_remarks(scoped_view, spec));
     remarks.extend(shared_name_remark(view, scoped_view, spec));
     remarks
+}
+
+/// Returns the deployment's volumes that are being converted, or whose copies this apply has created.
+fn converting_volumes(before: &View, after: &View, name: &DeploymentName) -> Vec<String> {
+    let is_converting = |record: &&ReplicatedVolume| match record.phase {
+        ReplicationPhase::Enabling | ReplicationPhase::Disabling => true,
+        ReplicationPhase::Active => before.replicated(&record.volume).is_none(),
+        ReplicationPhase::Removed => false,
+    };
+    let own = after.list::<ReplicatedVolume>().filter(|record| record.deployment == *name);
+    own.filter(is_converting).map(|record| record.volume.clone()).collect()
 }
 
 fn with_diff(view: &View, applied: Applied) -> (Applied, v1::Diff) {
@@ -195,6 +212,7 @@ pub(crate) fn apply_response(applied: &Applied, diff: v1::Diff, remarks: Vec<v1:
         index: applied.index,
         attempt: applied.attempt,
         compose_volumes: Vec::new(),
+        converting_volumes: Vec::new(),
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,

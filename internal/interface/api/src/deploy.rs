@@ -167,7 +167,17 @@ impl Deploy for Api {
 
     async fn get_deployment(&self, request: Request<v1::GetDeploymentRequest>) -> RpcResult<v1::GetDeploymentResponse> {
         let caller = operator(&request)?;
-        respond(self.offload(move |api| api.read_deployment(request.get_ref(), &caller))).await
+        respond(async {
+            let name = request.get_ref().name.clone();
+            let mut response = self.offload(move |api| api.read_deployment(request.get_ref(), &caller)).await?;
+            let view = self.view()?;
+            if view.list::<jaco_types::ReplicatedVolume>().any(|record| record.deployment.as_str() == name) {
+                response.replicated_volumes = self.parts().problem_detector.replicated_volumes(&view).await;
+                response.replicated_volumes.retain(|volume| volume.deployment == name);
+            }
+            Ok(response)
+        })
+        .await
     }
 
     async fn get_replicas(&self, request: Request<v1::GetReplicasRequest>) -> RpcResult<v1::GetReplicasResponse> {

@@ -99,6 +99,12 @@ impl NodeHandler for v1::ListRequest {
     }
 }
 
+impl NodeHandler for v1::ProbeReplicationRequest {
+    async fn reply(self, api: &Api) -> Result<v1::ProbeReplicationResponse, UserError> {
+        Ok(v1::ProbeReplicationResponse { available_bytes: api.parts().volumes.disk().replication_space().await? })
+    }
+}
+
 impl NodeHandler for v1::ComposeVolumesRequest {
     async fn reply(self, api: &Api) -> Result<v1::ComposeVolumesResponse, UserError> {
         // An apply waits for this, so the timeout also applies to the local Docker daemon.

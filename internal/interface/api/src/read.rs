@@ -168,6 +168,7 @@ impl Api {
         Ok(v1::GetDeploymentResponse {
             changes: changes.map(|changes| redact::changes(changes, reader)),
             volumes: jaco_backup::volumes(&view, Some(&request.name)),
+            replicated_volumes: Vec::new(),
             deployment: Some(render::deployment(&view, deployment, self.now_ms())),
             revision: number,
             acme_email: revision.spec.acme_email.clone(),

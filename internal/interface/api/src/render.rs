@@ -15,7 +15,8 @@ mod scheduling;
 
 pub(crate) use certificate::{certificate_remarks, certificates};
 pub(crate) use deployment::{
-    deployment, history, left_data_remarks, scaling_remarks, services, shared_data_remarks, unmounted_data_remarks,
+    deployment, history, left_data_remarks, replication_remarks, scaling_remarks, services, shared_data_remarks,
+    unmounted_data_remarks,
 };
 pub(crate) use downtime::downtime_remarks;
 pub(crate) use network::{connection, networks, pool_remark};

@@ -4,6 +4,7 @@ mod command;
 mod copies;
 mod legacy_exec;
 mod messages;
+mod replicated;
 mod unlisted;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -26,7 +27,9 @@ impl Volumes for Api {
     async fn list(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::ListVolumesResponse> {
         let caller = operator(&request)?;
         let view = self.view_for(&caller).map_err(|error| to_status(&error))?;
-        let mut list = self.list_copies(&view).await;
+        let (mut list, replicated) = tokio::join!(self.list_copies(&view), self.list_replicated(&view));
+        list.replicated =
+            replicated.into_iter().filter(|volume| caller.deployments.allows(&volume.deployment)).collect();
         // Filter by the caller's scope. The nodes report all their volumes, and host paths belong to no deployment.
         for volumes in [&mut list.volumes, &mut list.replaced, &mut list.paths] {
             volumes.retain(|volume| caller.deployments.allows(&volume.deployment));

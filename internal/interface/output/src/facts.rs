@@ -213,6 +213,7 @@ pub struct Volumes {
     pub volumes: Vec<VolumeFacts>,
     pub missing: Vec<VolumeFacts>,
     pub replaced: Vec<VolumeFacts>,
+    pub replicated: Vec<crate::replicated_volume::ReplicatedVolumeFacts>,
 }
 
 /// The output of `cluster readdress`.

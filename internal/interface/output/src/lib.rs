@@ -39,6 +39,7 @@ pub mod reboot;
 pub mod remark;
 pub mod replica;
 pub mod replica_detail;
+pub mod replicated_volume;
 pub mod report;
 pub mod repository;
 pub mod repository_status;

@@ -42,6 +42,8 @@ pub struct Listing {
     #[serde(skip)]
     table: Table,
     #[serde(skip)]
+    second_table: Option<Table>,
+    #[serde(skip)]
     names: String,
     #[serde(skip)]
     notes: Vec<(bool, String)>,
@@ -65,7 +67,15 @@ impl Listing {
             table.row(cells);
             objects.push(object);
         }
-        Listing { table, names, notes: Vec::new(), objects: json!(facts(objects)) }
+        Listing { table, second_table: None, names, notes: Vec::new(), objects: json!(facts(objects)) }
+    }
+
+    /// Adds a second table, unless it has no rows.
+    pub fn with_table<const N: usize>(mut self, headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Self {
+        for cells in rows {
+            self.second_table.get_or_insert_with(|| Table::new(&headings)).row(cells);
+        }
+        self
     }
 
     /// Adds paragraphs below the table, each with whether it reports a failure.
@@ -76,11 +86,13 @@ impl Listing {
 
 impl Printable for Listing {
     fn table(&self) -> String {
-        self.table.render() + &notes(&self.notes, None)
+        let second = self.second_table.as_ref().map(|table| format!("\n{}", table.render()));
+        self.table.render() + &second.unwrap_or_default() + &notes(&self.notes, None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.table.fit(screen) + &notes(&self.notes, Some(screen))
+        let second = self.second_table.as_ref().map(|table| format!("\n{}", table.fit(screen)));
+        self.table.fit(screen) + &second.unwrap_or_default() + &notes(&self.notes, Some(screen))
     }
 
     fn quiet(&self) -> String {

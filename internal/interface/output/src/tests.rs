@@ -225,6 +225,7 @@ fn get_routes_and_route() {
 fn apply_and_dry_run() {
     let wire = || v1::ApplyResponse {
         compose_volumes: Vec::new(),
+        converting_volumes: Vec::new(),
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,

@@ -5,6 +5,7 @@ use jaco_types::{Divergence, size_text};
 
 use super::facts::{Pruned, VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, list_or_dash};
+use crate::replicated_volume;
 use crate::text::{one_line, timestamp_seconds};
 
 /// Returns the volume name that commands accept.
@@ -57,15 +58,18 @@ pub fn list(response: &ListVolumesResponse) -> Listing {
             replaced: volumes.split_off(response.volumes.len()),
             volumes,
             missing,
+            replicated: response.replicated.iter().map(replicated_volume::facts).collect(),
         },
         ["VOLUME", "NODE", "USED_BY", "COPY"],
         response.volumes.iter().chain(&response.replaced).map(row),
     )
+    .with_table(replicated_volume::HEADINGS, response.replicated.iter().map(replicated_volume::row))
     .with_notes(
         response
             .missing
             .iter()
             .map(note)
+            .chain(response.replicated.iter().flat_map(replicated_volume::notes).map(|note| (true, note)))
             .chain(response.volumes.iter().filter_map(diverged_note).map(|note| (true, note)))
             .chain(response.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
     )

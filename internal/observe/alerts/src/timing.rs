@@ -21,6 +21,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::DiskFull
         | Kind::DataWaits
         | Kind::DataDiverged
+        | Kind::VolumeUnavailable
         | Kind::RolloutFailed
         | Kind::JobFailed
         | Kind::MemoryKill
@@ -28,7 +29,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::FloatingIp
         | Kind::RebootFailed => 30,
         // These often resolve on their own, or turn out to be symptoms.
-        Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
+        Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup | Kind::VolumeDegraded => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
         Kind::SandboxTemplate | Kind::DnsRecords => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
@@ -51,6 +52,8 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::NodeFlapping
             | Kind::DataWaits
             | Kind::DataDiverged
+            | Kind::VolumeUnavailable
+            | Kind::VolumeDegraded
             | Kind::RolloutFailed
             | Kind::JobFailed
             | Kind::MemoryKill

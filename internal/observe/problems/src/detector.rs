@@ -91,6 +91,14 @@ impl ProblemDetector {
         }
     }
 
+    /// Returns the replicated volumes in a view.
+    pub async fn replicated_volumes(&self, view: &View) -> Vec<v1::ReplicatedVolume> {
+        if view.count::<jaco_types::ReplicatedVolume>() == 0 {
+            return Vec::new();
+        }
+        crate::replication::replicated_volumes(view, &self.vitals(view).await)
+    }
+
     async fn vitals(&self, view: &View) -> BTreeMap<NodeId, v1::Vitals> {
         let is_responsive =
             |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive());

@@ -23,6 +23,7 @@ mod nodes;
 mod problem;
 mod reboots;
 mod replicas;
+mod replication;
 mod routes;
 mod sandboxes;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use detector::{Findings, ProblemDetector, Sources};
 pub use disks::{Disk, DiskForecasters, Disks};
 pub use node_health::{DiskForecaster, RecentResponses};
 pub use problem::{Kind, Problem};
+pub use replication::replicated_volumes;
 
 /// The inputs that [`find`] needs in addition to the view.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +75,7 @@ pub fn find(view: &View, inputs: &DetectionInputs, selection: Selection<'_>) -> 
         problems.extend(found);
     }
     problems.extend(volumes::find(view));
+    problems.extend(replication::find(view, inputs));
     problems.extend(sandboxes::find(view, inputs));
     problems.extend(routes::find(view, inputs, &problems));
     problems.extend(certificates::find(view, inputs.now_ms));

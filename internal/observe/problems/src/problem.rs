@@ -34,12 +34,16 @@ kinds! {
     /// A node repeatedly goes down or is evicted (its stateless replicas are rescheduled although it still sends
     /// heartbeats).
     NodeFlapping = "node_flapping",
-    /// A node's disk is nearly full, or soon will be.
+    /// A node's disk or a replicated volume is nearly full, or the disk soon will be.
     DiskFull = "disk_full",
     /// Replicas are waiting because their data is missing, or was restored from a snapshot and is not accepted yet.
     DataWaits = "data_waits",
     /// An abandoned copy of a volume contains writes that no other copy has.
     DataDiverged = "data_diverged",
+    /// No node can serve a replicated volume.
+    VolumeUnavailable = "volume_unavailable",
+    /// A replicated volume has only one current copy, or its copies have differed.
+    VolumeDegraded = "volume_degraded",
     /// A deployment update was aborted, or is paused after a failure.
     RolloutFailed = "rollout_failed",
     /// A job's last run failed.

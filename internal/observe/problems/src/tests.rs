@@ -2,5 +2,6 @@
 
 mod node_health;
 mod nodes;
+mod replication;
 mod scene;
 mod services;

@@ -12,10 +12,13 @@ use crate::invocation::Invocation;
 use crate::view::node_list::Drained;
 use crate::wait::node::{Goal, until_done};
 
-/// Returns the node's volumes and host paths that services use.
+/// Returns the node's volumes and host paths that services use. A replicated volume moves with its services.
 fn used_copies<'a>(listing: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
     let copies = listing.volumes.iter().chain(&listing.missing).chain(&listing.paths);
-    let is_used = |copy: &Volume| !copy.services.is_empty() && !copy.is_scaled_down;
+    let is_replicated = |copy: &Volume| {
+        listing.replicated.iter().any(|own| own.engine_name == copy.engine_name && own.state != "enabling")
+    };
+    let is_used = |copy: &Volume| !copy.services.is_empty() && !copy.is_scaled_down && !is_replicated(copy);
     copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && is_used(copy)).collect()
 }
 

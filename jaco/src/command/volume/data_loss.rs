@@ -38,6 +38,16 @@ pub(super) fn removal_warning(volume: &Volume, listing: &ListVolumesResponse) ->
     )
 }
 
+pub(super) fn replicated_removal_warning(copy: &Volume) -> String {
+    let (name, host) = (name(copy), &copy.host);
+    if copy.divergence.is_some() {
+        return format!(
+            "this deletes the diverged copy of {name} on {host}, which may contain writes that no other copy has"
+        );
+    }
+    format!("this deletes both copies of {name}. To back it up first, run `jaco volume backup {name} FILE`")
+}
+
 pub(super) fn start_empty_warning(volume: &Volume) -> String {
     let name = name(volume);
     let users = if volume.services.is_empty() { "its services".to_owned() } else { volume.services.join(", ") };

@@ -6,6 +6,7 @@
 //! removed its replicas.
 
 use clap::Args;
+use jaco_proto::v1::replicated_volume::Copy;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{DeploymentName, ErrorCode, UserError, VolumeName, VolumeSpec};
 
@@ -148,6 +149,26 @@ impl VolumeSelector {
             .first()
             .copied()
             .ok_or_else(|| self.not_found())
+    }
+
+    /// Returns the selected copy of a replicated volume, which is the primary's unless `--node` is given. `divergence`
+    /// is set for a diverged one. Returns `None` if the node has a plain volume of that name.
+    pub(super) fn replicated_copy(&self, listing: &ListVolumesResponse) -> Option<Volume> {
+        let mut copies = Vec::new();
+        for volume in listing.replicated.iter().filter(|volume| volume.state != "enabling") {
+            let is_selected = |copy: &&Copy| self.node.is_some() || copy.role == "primary";
+            copies.extend(volume.copies.iter().filter(is_selected).map(|copy| Volume {
+                engine_name: if copy.role == "primary" { &volume.engine_name } else { &copy.name }.clone(),
+                deployment: volume.deployment.clone(),
+                source: volume.source.clone(),
+                host: copy.host.clone(),
+                divergence: (copy.role == "diverged").then(Default::default),
+                ..Volume::default()
+            }));
+        }
+        let copy = self.candidates(&copies).into_iter().max_by_key(|copy| copy.divergence.is_some())?;
+        let is_plain = |other: &&Volume| other.host == copy.host && (other.is_older || other.is_unassigned);
+        (!self.candidates(&listing.volumes).iter().any(is_plain)).then(|| copy.clone())
     }
 
     /// Returns the copy that `volume use` selects. For a host path, `--node` is required and may name any node, even

@@ -6,6 +6,7 @@ use jaco_proto::v1::*;
 pub fn apply_response() -> ApplyResponse {
     ApplyResponse {
         compose_volumes: Vec::new(),
+        converting_volumes: Vec::new(),
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,

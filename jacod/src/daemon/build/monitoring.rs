@@ -16,6 +16,7 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
     let (node_health, sampled) = tokio::sync::watch::channel(Default::default());
     let sources = Arc::new(NodeSources {
         sampled,
+        runtime: Arc::clone(&workload.runtime),
         logs: data.logs.clone(),
         sandboxes,
         replicated_store: base.replicated_store.clone(),

@@ -57,6 +57,7 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     spawn_issuer(parts, cluster);
     spawn_upgrades(base);
     files::spawn(supervisor, store, &workload.runtime, &data.blobs);
+    crate::replication::spawn(supervisor, &workload.runtime);
     images::spawn(supervisor, store, &workload.runtime, &data.images);
     builds::spawn(supervisor, &data.builder);
     stored_logs::spawn(supervisor, &data.logs, config.log_export.clone(), base.proxies.clone());

@@ -132,6 +132,7 @@ pub(crate) const CALLS: &[(&str, Rule, Scoping)] = &[
     ("/jaco.v1.Internal/OfferSandbox", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/Peer", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PeerStream", Rule::Nobody, Scoping::Rejected),
+    ("/jaco.v1.Internal/ProbeReplication", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PruneImages", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PurgeLogs", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ReadBlob", Rule::Nobody, Scoping::Rejected),

@@ -214,6 +214,13 @@ impl Internal for InternalApi {
         self.reply(request).await
     }
 
+    async fn probe_replication(
+        &self,
+        request: Request<v1::ProbeReplicationRequest>,
+    ) -> RpcResult<v1::ProbeReplicationResponse> {
+        self.reply(request).await
+    }
+
     async fn list_volumes(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::ListVolumesResponse> {
         self.reply(request).await
     }

@@ -143,6 +143,11 @@ pub(crate) fn scaling_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rem
     jaco_controlplane::scaling_warnings(view, spec).into_iter().map(warning).collect()
 }
 
+/// Returns warnings about the data that a failover of a replicated volume would lose.
+pub(crate) fn replication_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    jaco_controlplane::replication::warnings(view, spec).into_iter().map(warning).collect()
+}
+
 fn warning(text: String) -> v1::Remark {
     jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text))
 }

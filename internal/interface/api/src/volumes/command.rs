@@ -38,7 +38,9 @@ impl Api {
         }
         self.parts().store.propose(audit(&command, &node.hostname)).await.map_err(|error| error.user_error())?;
         let peers = &*self.parts().other_nodes;
-        let events = if node.id == self.parts().node {
+        let events = if let Some(events) = self.command_replicated(&view, &command, node.id).await? {
+            events
+        } else if node.id == self.parts().node {
             self.parts().volumes.start(command, archive)
         } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
             open_node_stream(peers, node, messages::to_node(command, archive)).await?
@@ -125,6 +127,10 @@ pub(crate) fn authorize_volume_access(view: &View, identity: &str, volume: &str)
 fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
     // Also match the volume that keeps the content from before a restore. Its name ends with the `store_key` of the
     // original volume's name.
+    let of_copy = view
+        .list::<jaco_types::ReplicatedVolume>()
+        .find(|own| volume.starts_with(&format!("{}.{}.", own.volume, own.id)));
+    let volume = of_copy.map_or(volume, |record| &record.volume);
     let is_match = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
     let owner = view.list::<VolumeCopy>().find(|copy| is_match(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));

@@ -81,6 +81,11 @@ impl Api {
         authorize_volume_access(&view, &identity, &request.engine_name)?;
         let new_node =
             if request.take.is_empty() { None } else { Some(find_node(&view, &Hostname::new(&request.take)?)?) };
+        if let Some(node) = new_node
+            && let Some(instead_of) = self.use_replicated_copy(&view, &request.engine_name, node, &identity).await?
+        {
+            return Ok(v1::ChooseCopyResponse { instead_of });
+        }
         let same_name_copy = new_node.and_then(|node| renamed_copy_on(&view, &request.engine_name, node.id));
         let volume = same_name_copy.as_ref().map_or(&request.engine_name, |copy| &copy.volume).clone();
         let list = self.list_copies(&view).await;

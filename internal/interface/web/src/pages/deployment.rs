@@ -112,9 +112,25 @@ fn render(
         }
         @if !status.routes.is_empty() { (section("URLs", &routes::list(&status.routes))) }
         @if !status.jobs.is_empty() { (section("Jobs", &jobs(user, &status.jobs))) }
+        @if !active.replicated_volumes.is_empty() { (section("Replicated volumes", &replicated_volumes(&active.replicated_volumes))) }
         @if !active.volumes.is_empty() { (section("Volumes", &backups::volumes(&active.volumes, user.now_ms))) }
         (section("Revisions", &revisions::list(user, history)))
     }
+}
+
+fn replicated_volumes(volumes: &[v1::ReplicatedVolume]) -> Markup {
+    let row = |volume: &v1::ReplicatedVolume| {
+        let tone = match volume.state.as_str() {
+            "in_sync" => Tone::Good,
+            "unavailable" => Tone::Bad,
+            "degraded" => Tone::Warning,
+            "removed" => Tone::Off,
+            _ => Tone::Busy,
+        };
+        let [name, primary, standby, condition, size, free] = jaco_output::replicated_volume::row(volume);
+        [text(name), text(primary), text(standby), state(tone, &condition), text(size), text(free)]
+    };
+    table(["Volume", "Primary", "Standby", "State", "Size", "Free"], volumes.iter().map(row))
 }
 
 fn rollout(user: &UserContext, rollout: &v1::Rollout, active: u64) -> Markup {

@@ -97,7 +97,7 @@ fn base_table(view: &View, nodes: &NodeReachability) -> Table {
         let observed = |desired: &ReplicaDesired| view.get::<ReplicaObserved>(desired.id.as_str());
         view.on_node::<ReplicaDesired>(node).filter_map(|desired| observed(desired)?.container_id.clone()).collect()
     };
-    let abandoned = view.list::<NodeStatus>().filter(|status| status.is_down_or_evicted());
+    let abandoned = view.list::<NodeStatus>().filter(|status| view.is_abandoned(status));
     Table {
         down_nodes: nodes.lost().collect(),
         abandoned: abandoned.map(|status| (status.id, remaining(status.id))).collect(),

@@ -20,13 +20,15 @@ pub(super) struct Rule {
 }
 
 /// JACO's own table filters each of these packets, either before or after these rules.
-pub(super) const RULES: [Rule; 6] = [
+pub(super) const RULES: [Rule; 7] = [
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-i jaco0 -o jaco-+" },
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-o jaco-+ -m conntrack --ctstate DNAT" },
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco-+ -m conntrack --ctstate DNAT --ctorigdstport 53" },
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p icmp" },
     // `SANDBOX_RELAY_PORT`
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p tcp -m tcp --dport 654" },
+    // DRBD, with one port for each replicated volume.
+    Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p tcp -m tcp --dport 7800:8055" },
     // Docker 28 and later drops packets for a container that do not come from its bridge.
     Rule { table: "raw", chain: "PREROUTING", matches: "-i jaco0" },
 ];

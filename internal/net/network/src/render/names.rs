@@ -31,7 +31,7 @@ pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut 
         if reachability != Reachability::Reachable {
             table.suspect_or_lost.extend(blocks());
         }
-        if status.is_down_or_evicted() {
+        if view.is_abandoned(status) {
             table.abandoned.extend(blocks());
         }
         if reachability == Reachability::Lost {

@@ -96,6 +96,7 @@ Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/OfferSandbox   -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
+Internal/ProbeReplication -    -      -        -     -    -        -
 Internal/PruneImages    -      -      -        -     -    -        -
 Internal/PurgeLogs      -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
