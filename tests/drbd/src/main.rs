@@ -1,6 +1,7 @@
 //! Tests volume replication on real DRBD, in two small emulated machines. `tests/drbd/run` starts it.
 //!
-//! The same binary runs inside each machine, where it is the product's agent and driver.
+//! The same binary runs inside each machine, where it is the product's agent and driver, and on the hosts of
+//! `tests/replication`, where it stands in for DRBD.
 
 #![allow(clippy::print_stdout)]
 
@@ -11,6 +12,7 @@ mod guest;
 mod load;
 mod machine;
 mod pressure;
+mod stand_in;
 mod wire;
 
 use std::path::Path;
@@ -31,6 +33,7 @@ async fn main() -> anyhow::Result<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match &Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["agent", machine, database] => guest::run(NodeId(machine.parse()?), database).await,
+        ["stand-in", shared] => stand_in::run(Path::new(shared)).await,
         ["run", directory, cases @ ..] => {
             for case in cases {
                 let started = Instant::now();

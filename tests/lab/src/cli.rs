@@ -54,6 +54,11 @@ enum Task {
         /// Host name
         host: String,
     },
+    /// Kill a host's jacod, and start it again
+    Restart {
+        /// Host name
+        host: String,
+    },
     /// Suspend all processes of a host
     Freeze {
         /// Host name
@@ -135,6 +140,12 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<u8> {
         }
         Task::Kill { host } => lab()?.host_named(&host)?.kill()?,
         Task::Boot { host } => boot(lab()?.host_named(&host)?)?,
+        Task::Restart { host } => {
+            let lab = lab()?;
+            let host = lab.host_named(&host)?;
+            host.jacod().kill9()?;
+            host.start_jacod(&JacodOptions::default())?;
+        }
         Task::Freeze { host } => lab()?.host_named(&host)?.freeze()?,
         Task::Thaw { host } => lab()?.host_named(&host)?.thaw()?,
         Task::Cut { from, to, one_way } => {

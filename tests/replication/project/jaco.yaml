@@ -1,0 +1,3 @@
+deployment: notes
+routes:
+  - {domain: notes.test, service: web, port: 8000, tls: off}
