@@ -114,6 +114,10 @@ sandboxes() {
     follow '--role sandbox'
     page docs/guides/e2b.md
     tested_by 'pip install e2b' the_sdks_of_e2b_work_unchanged
+    page docs/guides/replicated-volumes.md
+    tested_by 'jaco apply --wait' turn_replication_on
+    tested_by 'jaco volume move' planned_switchovers_lose_no_write
+    tested_by 'cp --sparse' the_data_is_readable_without_jaco
 }
 
 # The route allows only the load balancer's clients, so a successful response proves that client addresses are preserved.
