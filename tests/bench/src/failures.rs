@@ -2,8 +2,8 @@
 //! Docker Swarm.
 //!
 //! Every trial gets a new cluster, because a cluster remembers past failures. A trial mostly waits, so the four trials
-//! of a fault run concurrently, each in its own lab. `k:jaco` and `k:swarm` select one orchestrator, and names such as
-//! `k:power-cut` select faults. `k:follower` or `k:leader` halves the load, for a machine on which four recoveries
+//! of a fault run concurrently, each in its own lab. `k:jaco`, `k:replicated` and `k:swarm` select one side, and
+//! names such as `k:power-cut` select faults. `k:follower` or `k:leader` halves the load, for a machine on which four recoveries
 //! starve each other.
 
 mod outage;
@@ -21,7 +21,19 @@ use crate::swarm::test_cluster::Side;
 use crate::{Settings, progress};
 
 const TITLE: &str = "(k) client impact of failures";
-const SIDES: [(Side, &str); 2] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm")];
+const SIDES: [(Side, &str); 3] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm"), (Side::Jaco, REPLICATED)];
+/// JACO with the database on a replicated volume.
+const REPLICATED: &str = "replicated";
+/// The stand-in for DRBD uses neither the host's disk nor the mesh, so other faults would not affect it as they should.
+const REPLICATED_FAULTS: [Fault; 7] = [
+    Fault::PowerFailure,
+    Fault::Reboot,
+    Fault::DaemonKilled,
+    Fault::DaemonFrozen,
+    Fault::EngineStopped,
+    Fault::EngineUpgraded,
+    Fault::Flapping,
+];
 /// Whether the faulty host is the leader.
 const ROLES: [(bool, &str); 2] = [(false, "follower"), (true, "leader")];
 /// Delay between the faults of concurrent trials, so that their recoveries compete less for the CPU.
@@ -41,11 +53,11 @@ const HEADER: [&str; 10] = [
 
 /// The names of the orchestrators, roles and faults.
 pub(crate) const MEASUREMENTS: &[&str] = &{
-    let mut names = [SIDES[0].1; Fault::ALL.len() + 4];
-    (names[1], names[2], names[3]) = (SIDES[1].1, ROLES[0].1, ROLES[1].1);
+    let mut names = [SIDES[0].1; Fault::ALL.len() + 5];
+    (names[1], names[2], names[3], names[4]) = (SIDES[1].1, SIDES[2].1, ROLES[0].1, ROLES[1].1);
     let mut position = 0;
     while position < Fault::ALL.len() {
-        names[position + 4] = Fault::ALL[position].1;
+        names[position + 5] = Fault::ALL[position].1;
         position += 1;
     }
     names
@@ -80,6 +92,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             if side == Side::Swarm && matches!(fault, Fault::DaemonKilled | Fault::DaemonFrozen) {
                 continue;
             }
+            let is_replicated = side_name == REPLICATED;
+            let applies =
+                |target: &&Target| !is_replicated || (target.has_database && REPLICATED_FAULTS.contains(&fault));
+            let targets =
+                Vec::from_iter(targets.iter().filter(applies).map(|target| Target { is_replicated, ..*target }));
             let trials = Vec::from_iter(targets.iter().map(|target| Trial::prepare(side, *target, disk.path())));
             for (target, result) in targets.iter().zip(run_concurrently(trials, fault)) {
                 match result {
@@ -137,8 +154,8 @@ fn add_results(report: &mut Report, finished: &[Finished]) {
     let json = |trial: &Finished| json!({ "fault": trial.fault, "side": trial.side, "target": trial.target, "outcome": trial.outcome });
     report.add_table("failures", &lines, finished.iter().map(json).collect());
     let mut add_worst = |name: &str, unit, max: f64, value: &dyn Fn(&Finished) -> Option<f64>| {
-        let [ours, theirs] = SIDES.map(|(_, side)| {
-            let values = finished.iter().filter(|trial| trial.side == side).filter_map(value);
+        let [ours, theirs] = [false, true].map(|is_swarm| {
+            let values = finished.iter().filter(|trial| (trial.side == SIDES[1].1) == is_swarm).filter_map(value);
             Measure::of(values.fold(f64::NAN, f64::max))
         });
         report.add(Row::new('k', name, unit, ours).versus("Swarm", theirs).threshold(Threshold::AtMost(max)));

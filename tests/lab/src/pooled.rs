@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::{Host, Lab, eventually};
+use crate::{Host, Lab, Process, binary_path, eventually};
 
 /// The application's directory.
 pub const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs/pooled");
@@ -50,9 +50,35 @@ pub struct Request {
 /// Deploys the application on JACO: the database and the worker on one host, Redis on `single`, and the rest on every
 /// host.
 pub fn deploy(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
+    deploy_database(lab, database)?;
+    scale_up(lab, database, single)
+}
+
+/// Like [`deploy`], but the database's volume is replicated, and the worker can move too. The hosts use the stand-in for
+/// DRBD from `tests/drbd` until the returned processes are dropped.
+pub fn deploy_replicated(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<Vec<Process>> {
+    let [stand_in, volumes] =
+        [binary_path("jaco-drbd-lab"), lab.dir().join("volumes")].map(|path| path.display().to_string());
+    let stand_ins = lab.hosts().iter().map(|host| host.spawn(&[&stand_in, "stand-in", &volumes]));
+    let stand_ins = stand_ins.collect::<anyhow::Result<_>>()?;
+    deploy_database(lab, database)?;
+    stored_orders(database)?;
+    let script = format!(
+        "cp -r '{PROJECT}' /run/pooled; cd /run/pooled; sed -i 's/hostname ==/hostname !=/' compose.yml; \
+         echo 'volumes: {{data: {{copies: 2, size: 256m}}}}' >>jaco.yaml; jaco apply -e DATABASE_HOST=none --wait"
+    );
+    database.run(&["sh", "-ec", &script])?.ok()?;
+    scale_up(lab, database, single).map(|()| stand_ins)
+}
+
+fn deploy_database(lab: &Lab, database: &Host) -> anyhow::Result<()> {
+    let host = format!("DATABASE_HOST={}", database.name());
+    lab.host(1).jaco_within(START_TIMEOUT, &["apply", PROJECT, "-e", &host, "--wait"])?.ok().map(drop)
+}
+
+fn scale_up(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
     let jaco = |arguments: &[&str]| lab.host(1).jaco_within(START_TIMEOUT, arguments)?.ok().map(drop);
     let others = || lab.hosts().iter().filter(|host| host.name() != single.name());
-    jaco(&["apply", PROJECT, "-e", &format!("DATABASE_HOST={}", database.name()), "--wait"])?;
     others().try_for_each(|host| jaco(&["node", "cordon", host.name()]))?;
     jaco(&["scale", "pooled/cache=1", "--wait"])?;
     others().try_for_each(|host| jaco(&["node", "uncordon", host.name()]))?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use jaco_lab::pooled::{self, Client, PROJECT, Path};
-use jaco_lab::{DataDisk, Fault, Host, JacodOptions, Lab, LabOptions, Victim, lab_name};
+use jaco_lab::{DataDisk, Fault, Host, JacodOptions, Lab, LabOptions, Process, Victim, lab_name};
 use serde::Serialize;
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -34,21 +34,27 @@ const WEBHOOK_PORT: u16 = 9999;
 pub(super) struct Target {
     pub(super) is_leader: bool,
     pub(super) has_database: bool,
+    /// Whether the host is the primary of a replicated volume, rather than the only one with the data.
+    pub(super) is_replicated: bool,
 }
 
 impl Target {
     pub(super) const ALL: [Target; 4] = [
-        Target { is_leader: false, has_database: false },
-        Target { is_leader: true, has_database: false },
-        Target { is_leader: false, has_database: true },
-        Target { is_leader: true, has_database: true },
+        Target { is_leader: false, has_database: false, is_replicated: false },
+        Target { is_leader: true, has_database: false, is_replicated: false },
+        Target { is_leader: false, has_database: true, is_replicated: false },
+        Target { is_leader: true, has_database: true, is_replicated: false },
     ];
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_leader { "leader" } else { "follower" })?;
-        f.write_str(if self.has_database { " with database" } else { "" })
+        f.write_str(match (self.is_replicated, self.has_database) {
+            (true, _) => " with primary",
+            (false, true) => " with database",
+            (false, false) => "",
+        })
     }
 }
 
@@ -84,6 +90,7 @@ pub(super) struct Trial {
     /// Host numbers.
     victim: usize,
     database: usize,
+    _stand_ins: Vec<Process>,
 }
 
 impl Trial {
@@ -97,15 +104,20 @@ impl Trial {
         let leader = side.leader(lab)?.number();
         let victim = if target.is_leader { leader } else { next(leader) };
         let database = if target.has_database { victim } else { next(victim) };
+        let mut _stand_ins = Vec::new();
         match side {
             Side::Jaco => {
-                pooled::deploy(lab, lab.host(database), lab.host(victim))?;
+                if target.is_replicated {
+                    _stand_ins = pooled::deploy_replicated(lab, lab.host(database), lab.host(victim))?;
+                } else {
+                    pooled::deploy(lab, lab.host(database), lab.host(victim))?;
+                }
                 let add = format!("echo http://{}:{WEBHOOK_PORT}/ | jaco alert add webhook", lab.network().address());
                 lab.host(1).run(&["sh", "-ec", &add])?.ok()?;
             }
             Side::Swarm => deploy_on_swarm(lab, lab.host(database), lab.host(victim))?,
         }
-        Ok(Trial { site, target, victim, database })
+        Ok(Trial { site, target, victim, database, _stand_ins })
     }
 
     pub(super) fn run(self, fault: Fault, delay: Duration) -> anyhow::Result<Outcome> {
@@ -126,7 +138,7 @@ impl Trial {
                 Ok(watched)
             })?;
             let mut requests = client.requests();
-            let lost_rows = pooled::lost_orders(&requests, &pooled::stored_orders(lab.host(self.database))?).len();
+            let lost_rows = pooled::lost_orders(&requests, &pooled::stored_orders(self.database_host()?)?).len();
             requests.retain(|request| request.ended > began);
             let outage = |path| {
                 let own = Vec::from_iter(requests.iter().filter(|request| request.path == path));
@@ -153,6 +165,15 @@ impl Trial {
                 alerts: messages.iter().map(|message| message.body["title"].clone()).collect(),
             })
         })
+    }
+
+    fn database_host(&self) -> anyhow::Result<&Host> {
+        let lab = self.site.lab();
+        if !self.target.is_replicated {
+            return Ok(lab.host(self.database));
+        }
+        let volumes = lab.host(self.victim % lab.hosts().len() + 1).jaco_json(&["volume", "list"])?;
+        lab.host_named(volumes["replicated"][0]["copies"][0]["host"].as_str().context("the volume has no primary")?)
     }
 
     /// Injects and repairs the fault. Returns when the fault began, and when the status on another host reported it.
