@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use jaco_runtime::{Engine, NetworkProblem, NetworkStatus};
 use jaco_state::Store;
@@ -48,13 +49,15 @@ pub(crate) struct Shared {
     pub(crate) helper: Helper,
     pub(crate) local: watch::Sender<LocalState>,
     pub(crate) status: watch::Sender<Option<NetworkStatus>>,
+    /// Set after the first attempt to add the accept rules, until which Docker's own chain drops the mesh's packets.
+    pub(crate) has_tried_accept_rules: AtomicBool,
 }
 
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
-        let (local, status) = Default::default();
-        Shared { options, helper, local, status }
+        let (local, status, has_tried_accept_rules) = Default::default();
+        Shared { options, helper, local, status, has_tried_accept_rules }
     }
 
     pub(crate) fn key_file(&self) -> PathBuf {

@@ -2,6 +2,7 @@
 //! firewall reloads that have deleted Docker's chains.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jaco_runtime::{NetworkProblem, NetworkStatus};
@@ -80,6 +81,7 @@ impl LoopBody for Pass {
             }
         }
         let failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
+        self.shared.has_tried_accept_rules.store(true, Ordering::Relaxed);
         self.finish_pass(failure).await
     }
 }

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jaco_runtime::NetworkProblem;
@@ -66,11 +67,23 @@ pub(super) struct Pass {
     /// One for each direction of the WireGuard mesh and one for the resolver, because a firewall may block only one of
     /// them.
     drops: [Drops; 3],
+    /// Whether the accept rules were in place at the previous pass, so that any later drop is another firewall's.
+    is_counting: bool,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, was_on: false, drops: Default::default() }
+        Pass { shared, host, was_on: false, drops: Default::default(), is_counting: false }
+    }
+
+    /// Returns the reason to report.
+    fn record(&mut self, has_tried_accept_rules: bool, attempts: Vec<Attempts>) -> Option<&'static str> {
+        let is_counting = std::mem::replace(&mut self.is_counting, has_tried_accept_rules);
+        for (drops, attempts) in self.drops.iter_mut().zip(attempts) {
+            if is_counting { drops.record(attempts) } else { drops.seen = attempts }
+        }
+        let blocked = self.drops.iter().zip([DROPPED, DROPPED, QUERIES_DROPPED]).find(|(drops, _)| drops.is_blocked());
+        blocked.map(|(_, reason)| reason)
     }
 
     /// Restores or reports disabled forwarding, in the calling thread's network namespace.
@@ -96,11 +109,10 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
+        let has_tried_accept_rules = self.shared.has_tried_accept_rules.load(Ordering::Relaxed);
         if let Some(attempts) = self.host.attempts() {
-            self.drops.iter_mut().zip(attempts).for_each(|(drops, attempts)| drops.record(attempts));
-            let blocked =
-                self.drops.iter().zip([DROPPED, DROPPED, QUERIES_DROPPED]).find(|(drops, _)| drops.is_blocked());
-            self.shared.report(NetworkProblem::ForwardDrops, blocked.map(|(_, reason)| reason));
+            let reason = self.record(has_tried_accept_rules, attempts);
+            self.shared.report(NetworkProblem::ForwardDrops, reason);
         }
         self.repair().map_err(LoopError::Forwarding)
     }
@@ -123,6 +135,15 @@ mod tests {
         assert_eq!(blocked, [false, false, true, true, false, true]);
         tokio::time::advance(DROPS_TTL).await;
         assert!(!record((4, 0)));
+    }
+
+    #[test]
+    fn drops_before_the_accept_rules_are_added_after_a_boot_are_not_reported() {
+        let node = TestNode::isolated();
+        let mut pass = Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host));
+        let reported = [(false, 4), (true, 9), (true, 9), (true, 12)]
+            .map(|(has_rules, allowed)| pass.record(has_rules, vec![Attempts { allowed, forwarded: 0 }]).is_some());
+        assert_eq!(reported, [false, false, false, true]);
     }
 
     #[test]
