@@ -145,6 +145,8 @@ pub(crate) struct Config {
     pub(crate) ipv6: Option<bool>,
     /// The Docker socket.
     pub(crate) docker_socket: PathBuf,
+    /// The LVM volume group for new copies of replicated volumes. Without one, they are files.
+    pub(crate) volume_group: Option<String>,
     /// Host paths that any deployment may bind-mount on this node.
     pub(crate) allowed_binds: BTreeSet<String>,
     /// The generic resources that replicas can reserve on this node.

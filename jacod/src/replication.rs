@@ -36,7 +36,7 @@ pub(crate) fn run_helper(config: &Config) -> anyhow::Result<()> {
     };
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let storage = Arc::new(Drbd::new(Path::new(STORAGE)));
+    let storage = Arc::new(Drbd::new(Path::new(STORAGE)).with_volume_group(config.volume_group.clone()));
     Ok(runtime.block_on(async { helper::serve(listener.try_into()?, storage, idle).await })?)
 }
 

@@ -20,7 +20,7 @@ each_node_loses_power_in_turn() {
     [ "$(primary pgdata)" = "$first" ] || jaco volume move notes/pgdata "$first" >/dev/null
     soon jaco floating-ip move "${floating_ip:?}" "$first" >/dev/null
     is_whole
-    measure 'crash of the database in place' on "$first" docker kill notes-db-0
+    measure 'crash of the database in place' on "$first" sh -c 'docker kill notes-db-0 >/dev/null'
     lose "$first" power_off power_on 'power failure of the primary, leader and holder'
 
     # The standby must not be needed for anything else, or that would be measured.
@@ -71,7 +71,7 @@ planned_switchovers_lose_no_write() {
 a_reboot_switches_over() {
     local old
     old=$(primary pgdata)
-    measure 'node reboot' jaco node reboot "$old" --yes
+    measure 'node reboot' on "$(standby pgdata)" jaco node reboot "$old" --yes
     is_whole
     prints "$old" standby pgdata
 }
@@ -91,6 +91,9 @@ has_grown() { (($(inside db 'df --block-size 1M --output=size /var/lib/postgresq
 # Only on whole nodes.
 a_volume_grows_and_is_compared_and_closed_to_containers() {
     local host mesh_address
+    # host3 uses LVM, and the others use files.
+    [[ "$(primary pgdata) $(standby pgdata)" == *host3* ]] || jaco volume move notes/pgdata host3 >/dev/null
+    is_whole
     set_volumes 'copies: 2, size: 512m' 'copies: 2, size: 128m, sync: true'
     measure 'growing the volume' apply
     soon has_grown
@@ -118,7 +121,7 @@ backups_rollbacks_and_deletes_keep_working() {
     set_volumes "copies: 2, size: ${size}m" 'copies: 2, size: 128m, sync: true'
 
     jaco volume backup notes/pgdata "$work/saved.tar.gz" >/dev/null
-    soon sql 'CREATE TABLE later ()' >/dev/null
+    soon sql 'CREATE TABLE IF NOT EXISTS later ()' >/dev/null
     jaco volume move notes/pgdata "$(standby pgdata)" >/dev/null
     is_whole
     # A restore discards the notes after its backup.
@@ -134,11 +137,16 @@ backups_rollbacks_and_deletes_keep_working() {
     is_whole
     exits 7 'in use' jaco volume remove notes/pgdata
     jaco delete notes --wait >/dev/null
-    apply >/dev/null
+    apply
     is_whole
 }
 
-has_no_copies() { local host; for host in host{1,2,3}; do lacks notes on "$host" ls /var/lib/jaco-volumes || return; done; }
+has_no_copies() {
+    local host
+    for host in host{1,2,3}; do
+        lacks notes on "$host" ls /var/lib/jaco-volumes && lacks jaco on "$host" sh -c 'echo /dev/copies/*' || return
+    done
+}
 
 replication_is_turned_off_and_on_and_the_volumes_are_removed() {
     set_volumes 'copies: 1' 'copies: 1'
@@ -148,7 +156,7 @@ replication_is_turned_off_and_on_and_the_volumes_are_removed() {
     soon has_no_copies
 
     set_volumes 'copies: 2, size: 256m' 'copies: 2, size: 128m, sync: true'
-    apply >/dev/null
+    apply
     is_whole
     jaco delete notes --wait >/dev/null
     jaco volume remove notes/pgdata >/dev/null
@@ -158,7 +166,7 @@ replication_is_turned_off_and_on_and_the_volumes_are_removed() {
     # New volumes are replicated from their first write.
     old_note=$(head -n 1 "$work/rows")
     : >"$work/acknowledged"
-    apply >/dev/null
+    apply
     is_whole
     says 'copied into the volume once' inside web 'cat /app/uploads/seed.txt'
     prints 0 sql "SELECT count(*) FROM notes WHERE body = '$old_note'"

@@ -39,6 +39,7 @@ start_nodes() {
     ip address add 10.95.0.254/24 dev lan
     for host in host{1,2,3}; do
         cp --sparse=always "$work/disk" "$work/$host.disk"
+        truncate --size 2G "$work/$host.lvm"
         ip tuntap add "$host" mode tap
         ip link set "$host" master lan up
         start_emulator "$host"
@@ -58,6 +59,7 @@ start_emulator() {
         -chardev "file,id=log,path=$work/$1.log,append=on" -serial chardev:log \
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0${1#host}" \
         -drive "file=$work/$1.disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,serial=disk,drive=disk \
+        -drive "file=$work/$1.lvm,format=raw,if=none,id=lvm,cache=unsafe" -device virtio-blk-pci,drive=lvm,write-cache=off \
         -kernel "$("$here/../kernel/fetch")/vmlinuz" -append "$options systemd.hostname=$1" </dev/null &
     emulators[$1]=$!
     disown
@@ -77,5 +79,5 @@ kill_daemon() { on "$1" systemctl kill --kill-whom main --signal KILL jaco; }
 
 print_node() {
     tail -n 15 "$work/$1.log"
-    soon_timeout=30 on "$1" sh -c 'cat /proc/drbd; journalctl --lines 40 --no-pager --output cat --unit "jaco*"'
+    soon_timeout=30 on "$1" sh -c 'cat /proc/drbd; journalctl --lines 30 --no-pager --output cat --unit "jaco*"'
 }

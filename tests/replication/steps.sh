@@ -11,7 +11,7 @@ jaco() {
     outside "$binaries/jaco" --server "${servers#,}" "$@"
 }
 
-apply() { jaco apply --wait --quiet --timeout "$((3 * ${soon_timeout:?}))s"; }
+apply() { jaco apply --wait --quiet --timeout "$((3 * ${soon_timeout:?}))s" >/dev/null; }
 
 # Polling more often would take CPU time from the nodes.
 soon() {
@@ -42,7 +42,7 @@ leader() { jaco cluster status -o json | jq -er '.leader | select(. != "")'; }
 
 deploy() {
     cp jaco.yaml "$work/plain.yaml"
-    apply >/dev/null
+    apply
     outside python3 "$here/client.py" "$floating_ip" "${client_interval:?}" "${client_timeout:?}" >>"$work/acknowledged" &
     is_served
 }

@@ -132,6 +132,7 @@ impl File {
             https_addr: listeners.https?,
             ipv6: self.ipv6,
             docker_socket: self.docker_socket,
+            volume_group: self.volume_group,
             allowed_binds: allowed_binds?,
             resources: self.resources,
             default_monitor: default_monitor?,
@@ -159,6 +160,11 @@ impl File {
     }
 
     fn check_paths(&self, problems: &mut Problems) {
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "+_.-".contains(letter);
+        let is_name = |name: &&String| name.starts_with(char::is_alphanumeric) && name.chars().all(is_allowed);
+        if let Some(name) = self.volume_group.as_ref().filter(|name| !is_name(name)) {
+            problems.add("volume_group", format!("{name:?} is not the name of an LVM volume group; see `vgs`"));
+        }
         for (key, path) in
             [("data_dir", &self.data_dir), ("unix_socket", &self.unix_socket), ("docker_socket", &self.docker_socket)]
         {

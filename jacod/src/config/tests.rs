@@ -42,6 +42,7 @@ fn effective_configuration_round_trips() {
 fn each_rule_names_its_key() {
     for (text, key) in [
         ("data_dir: relative", "data_dir"),
+        ("volume_group: /dev/vg0", "volume_group"),
         ("listen_addr: nonsense", "listen_addr"),
         ("listen_addr: 10.0.0.1:7000\ncluster_addr: 10.0.0.1:7000", "cluster_addr"),
         ("wg_port: 0", "wg_port"),

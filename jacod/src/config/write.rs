@@ -40,6 +40,7 @@ pub(super) fn to_yaml(config: &Config) -> String {
         https_addr: config.https_addr.to_string(),
         ipv6: config.ipv6,
         docker_socket: config.docker_socket.clone(),
+        volume_group: config.volume_group.clone(),
         acme_ca_root: config.acme_ca_root.clone(),
         acme_dns_hook: config.acme_dns_hook.clone(),
         trusted_proxies: config.trusted_proxies.iter().map(ToString::to_string).collect(),

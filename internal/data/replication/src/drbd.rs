@@ -16,6 +16,7 @@ mod attachment;
 mod command;
 mod files;
 mod handler;
+mod lvm;
 mod maintenance;
 mod mount;
 mod requirements;
@@ -72,17 +73,25 @@ const CONNECTION_OPTIONS: &[&str] = &[
 /// not overlap.
 pub struct Drbd {
     storage: PathBuf,
+    volume_group: Option<String>,
     mounter: Mounter,
 }
 
 impl Drbd {
     /// Creates a driver that stores the copies in this directory.
     pub fn new(storage: &Path) -> Drbd {
-        Drbd { storage: storage.to_owned(), mounter: Mounter::default() }
+        Drbd { storage: storage.to_owned(), volume_group: None, mounter: Mounter::default() }
+    }
+
+    /// Stores new copies in logical volumes of this group.
+    #[must_use]
+    pub fn with_volume_group(self, volume_group: Option<String>) -> Drbd {
+        Drbd { volume_group, ..self }
     }
 
     fn files(&self, resource: &Resource) -> Files {
-        Files { directory: self.storage.join(&resource.name), minor: resource.minor, size: resource.size }
+        let (directory, volume_group) = (self.storage.join(&resource.name), self.volume_group.clone());
+        Files { directory, minor: resource.minor, size: resource.size, volume_group }
     }
 
     fn state_directory(&self, resource: &Resource) -> PathBuf {
@@ -134,11 +143,14 @@ impl Drbd {
         run(&handler.to_string_lossy(), &["probe", &name]).await?;
         self.drbdsetup(resource, &[&["new-resource", &name], RESOURCE_OPTIONS].concat()).await?;
         self.drbdsetup(resource, &["new-minor", &name, &minor, "0"]).await?;
-        let [data, metadata] = files.open_loop_devices().await?;
+        let [data, metadata] = files.open_devices().await?;
         let attached =
             self.drbdsetup(resource, &[&["attach", &minor, &data, &metadata, "flexible"], DISK_OPTIONS].concat()).await;
-        // The kernel defers this until DRBD has closed the devices.
-        run("losetup", &["--detach", &data, &metadata]).await?;
+        for device in [data, metadata].iter().filter(|device| device.trim_end_matches(char::is_numeric) == "/dev/loop")
+        {
+            // The kernel defers this until DRBD has closed the device.
+            run("losetup", &["--detach", device]).await?;
+        }
         attached
     }
 
@@ -234,7 +246,7 @@ impl Driver for Drbd {
 
 impl Storage for Drbd {
     fn probe(&self) -> BoxFuture<'_, io::Result<u64>> {
-        Box::pin(requirements::probe(&self.storage))
+        Box::pin(requirements::probe(&self.storage, self.volume_group.as_deref()))
     }
 
     fn maintain<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, io::Result<Report>> {

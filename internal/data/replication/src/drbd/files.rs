@@ -1,17 +1,19 @@
-//! Creates the two files that store a copy, and opens them as loop devices.
+//! Creates the two files that store a copy, and opens them as loop devices. Either may instead be a link to a logical
+//! volume (see `lvm.rs`).
 //!
 //! Both files are preallocated, so that the volume does not depend on free space on the host's disk. Every write to the
 //! data is synchronous, because the volume's file system must not send flushes (see `mount.rs`).
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use jaco_fs::{create_directory, if_present, sync_directory};
 use rustix::fs::{FallocateFlags, FsWord, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::command::run;
+use super::lvm;
 use crate::driver::DATA_DIRECTORY;
 
 const DATA: &str = "data";
@@ -26,12 +28,15 @@ pub(super) struct Files {
     /// `drbdmeta` locks this minor, and refuses to work on an attached one.
     pub(super) minor: u32,
     pub(super) size: u64,
+    /// The LVM volume group for files that do not exist yet.
+    pub(super) volume_group: Option<String>,
 }
 
 impl Files {
     /// An I/O error does not count, because the files may be intact when the disk works again.
     pub(super) fn are_missing(&self) -> bool {
-        [DATA, METADATA].into_iter().any(|file| matches!(self.directory.join(file).try_exists(), Ok(false)))
+        let is_missing = |file| matches!(if_present(self.directory.join(file).symlink_metadata()), Ok(None));
+        [DATA, METADATA].into_iter().any(is_missing)
     }
 
     /// Creates a copy with an empty file system. It appears atomically, and never replaces existing files.
@@ -41,12 +46,12 @@ impl Files {
         create_directory(&temporary, 0o700)?;
         let (data, metadata, content) = (temporary.join(DATA), temporary.join(METADATA), temporary.join("content"));
         fs::create_dir_all(content.join(DATA_DIRECTORY))?;
-        open(&data)?.set_len(self.size)?;
+        self.allocate(&data, self.size).await?;
         // Lazy initialization and discards would punch holes into the file later.
         let options = "nodiscard,lazy_itable_init=0,lazy_journal_init=0";
         run("mkfs.ext4", &["-q", "-b", "4096", "-m", "0", "-E", options, "-d", text(&content)?, text(&data)?]).await?;
         fs::remove_dir_all(content)?;
-        allocate(&data, self.size)?;
+        self.allocate(&data, self.size).await?;
 
         self.write_blank_metadata(&metadata).await?;
         // A generation UUID and the flags "consistent" and "was up to date" make `primary --force` unnecessary. The
@@ -68,7 +73,7 @@ impl Files {
         fs::rename(temporary, self.directory.join(METADATA))?;
         // Old metadata must never describe a new data file.
         sync_directory(&self.directory)?;
-        allocate(&self.directory.join(DATA), self.size)?;
+        self.allocate(&self.directory.join(DATA), self.size).await?;
         sync_directory(&self.directory)
     }
 
@@ -76,7 +81,10 @@ impl Files {
     pub(super) async fn grow(&self) -> io::Result<()> {
         for (file, size) in [(METADATA, metadata_size(self.size)), (DATA, self.size)] {
             let path = self.directory.join(file);
-            allocate(&path, size)?;
+            self.allocate(&path, size).await?;
+            if path.is_symlink() {
+                continue;
+            }
             let device = run("losetup", &["--noheadings", "--output=NAME", "--associated", text(&path)?]).await?;
             run("losetup", &["--set-capacity", &device]).await?;
         }
@@ -85,6 +93,9 @@ impl Files {
 
     pub(super) async fn delete(&self) -> io::Result<()> {
         for directory in [self.directory.with_added_extension("new"), self.directory.clone()] {
+            for device in [DATA, METADATA].into_iter().filter_map(|file| directory.join(file).read_link().ok()) {
+                lvm::delete(&device).await?;
+            }
             if_present(tokio::fs::remove_dir_all(directory).await)?;
         }
         Ok(())
@@ -95,15 +106,20 @@ impl Files {
         self.drbdmeta(&self.directory.join(METADATA), &["apply-al"]).await
     }
 
-    /// Returns the loop devices for the data and the metadata.
-    pub(super) async fn open_loop_devices(&self) -> io::Result<[String; 2]> {
-        make_synchronous(&self.directory.join(DATA))?;
-        Ok([self.open_loop_device(DATA).await?, self.open_loop_device(METADATA).await?])
+    /// Returns the block devices for the data and the metadata.
+    pub(super) async fn open_devices(&self) -> io::Result<[String; 2]> {
+        Ok([self.open_device(DATA).await?, self.open_device(METADATA).await?])
     }
 
     /// Direct I/O avoids a second page cache, whose writeback would need memory in order to free memory.
-    async fn open_loop_device(&self, file: &str) -> io::Result<String> {
+    async fn open_device(&self, file: &str) -> io::Result<String> {
         let path = self.directory.join(file);
+        if let Ok(device) = path.read_link() {
+            return lvm::open(&device);
+        }
+        if file == DATA {
+            make_synchronous(&path)?;
+        }
         let device = run("losetup", &["--find", "--show", "--nooverlap", "--direct-io=on", text(&path)?]).await?;
         // Otherwise `fstrim` would undo the preallocation. Blocks that ext4 zeroes can still become holes.
         fs::write(format!("/sys/block/{}/queue/discard_max_bytes", device.trim_start_matches("/dev/")), "0")?;
@@ -112,8 +128,23 @@ impl Files {
 
     async fn write_blank_metadata(&self, path: &Path) -> io::Result<()> {
         if_present(fs::remove_file(path))?;
-        allocate(path, metadata_size(self.size))?;
+        self.allocate(path, metadata_size(self.size)).await?;
         self.drbdmeta(path, &["create-md"]).await
+    }
+
+    /// Creates or extends a file. The link comes before its logical volume, so that a crash leaks none.
+    async fn allocate(&self, path: &Path, size: u64) -> io::Result<()> {
+        if let Some(group) = self.volume_group.as_ref().filter(|_| !path.is_symlink() && !path.exists()) {
+            // The volume's own name may be too long for LVM. The rest of the copy's name is unique with the minor.
+            let copy = self.directory.file_name().unwrap_or_default().to_string_lossy();
+            let unique = Vec::from_iter(copy.rsplit('.').take(2)).join("-");
+            let name = format!("jaco-{unique}-{}-{}", self.minor, path.file_stem().unwrap_or_default().display());
+            symlink(lvm::device(group, &name), path)?;
+        }
+        match path.read_link() {
+            Ok(device) => lvm::allocate(&device, size).await,
+            Err(_) => allocate(path, size),
+        }
     }
 
     async fn drbdmeta(&self, path: &Path, command: &[&str]) -> io::Result<()> {
@@ -146,12 +177,8 @@ fn metadata_size(size: u64) -> u64 {
     size.div_ceil(8 * 4096).next_multiple_of(MIB) + MIB
 }
 
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)
-}
-
 fn allocate(path: &Path, size: u64) -> io::Result<()> {
-    let file = open(path)?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     fallocate(&file, FallocateFlags::empty(), 0, size)?;
     file.sync_all()
 }
@@ -182,7 +209,7 @@ mod tests {
     #[test]
     fn a_copy_is_missing_without_either_file_but_not_because_of_an_error() {
         let storage = tempfile::tempdir().unwrap();
-        let files = Files { directory: storage.path().join("db"), minor: 0, size: MIB };
+        let files = Files { directory: storage.path().join("db"), minor: 0, size: MIB, volume_group: None };
         assert!(files.are_missing());
         fs::write(&files.directory, "a lookup below a file fails with ENOTDIR").unwrap();
         assert!(!files.are_missing());

@@ -13,6 +13,8 @@ use crate::local::{Connection, Device, Disk, LocalCopy};
 use crate::storage::{Report, Verification};
 
 const VERIFICATION_INTERVAL: Duration = Duration::from_hours(7 * 24);
+/// Marks a copy whose next comparison is expected to find differences, because new logical extents are not zeroed.
+const GROWN: &str = "grown";
 /// The kernel's unit for the size of a block device.
 const SECTOR_BYTES: u64 = 512;
 
@@ -49,6 +51,7 @@ impl Drbd {
         if sectors.trim().parse::<u64>().map_err(io::Error::other)? * SECTOR_BYTES < resource.size {
             self.files(resource).grow().await?;
             if device.is_mounted && is_idle {
+                fs::write(self.files(resource).directory.join(GROWN), "")?;
                 // A resync of the new blocks would make the standby unusable until it has finished.
                 self.drbdsetup(resource, &["resize", &resource.minor.to_string(), "--assume-clean"]).await?;
             }
@@ -76,7 +79,12 @@ impl Drbd {
                     // DRBD copies the marked blocks when it connects again.
                     self.disconnect(resource).await?;
                 }
-                Verification { is_running: false, mismatched_bytes, ..last }
+                let has_grown = if_present(fs::remove_file(path.with_file_name(GROWN)))?.is_some();
+                Verification {
+                    is_running: false,
+                    mismatched_bytes: if has_grown { 0 } else { mismatched_bytes },
+                    ..last
+                }
             }
             (Some(last), Some(_)) if is_due(last) => {
                 self.drbdsetup(resource, &["verify", &resource.minor.to_string(), "--start=0"]).await?;

@@ -21,8 +21,8 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("losetup", "mount"),
 ];
 
-/// Returns the bytes that are available for copies in `storage`.
-pub(super) async fn probe(storage: &Path) -> io::Result<u64> {
+/// Returns the bytes that are available for new copies.
+pub(super) async fn probe(storage: &Path, volume_group: Option<&str>) -> io::Result<u64> {
     let kernel = rustix::system::uname().release().to_string_lossy().into_owned();
     check_host(Path::new("/"))?;
     match if_present(fs::read_to_string(PROC_DRBD))? {
@@ -34,6 +34,13 @@ pub(super) async fn probe(storage: &Path) -> io::Result<u64> {
         }
     }
     let disk = storage.ancestors().find(|path| path.exists()).unwrap_or(storage);
+    if rustix::fs::statvfs(disk)?.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC) {
+        let path = storage.display();
+        return Err(io::Error::other(format!("DRBD's handler cannot run from {path}; mount it without `noexec`")));
+    }
+    if let Some(group) = volume_group {
+        return Ok(super::lvm::probe(group).await?.saturating_sub(RESERVED_BYTES));
+    }
     check_synchronous_writes(&kernel, rustix::fs::statfs(disk)?.f_type)?;
     Ok(disk_space(disk)?.0.saturating_sub(RESERVED_BYTES))
 }

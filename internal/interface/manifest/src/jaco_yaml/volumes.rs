@@ -66,5 +66,6 @@ fn volume_size(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
         report.wrong_type(field, "a size from 128m to 16000g");
         return None;
     }
-    Some(size.next_multiple_of(MIB))
+    // LVM's default extent size.
+    Some(size.next_multiple_of(4 * MIB))
 }
