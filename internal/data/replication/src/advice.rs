@@ -10,7 +10,7 @@ pub(crate) fn peer_of(pair: Pair, node: NodeId) -> NodeId {
     if pair.primary.node == node { pair.standby.node } else { pair.primary.node }
 }
 
-pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, is_shutting_down: bool) -> Advice {
+pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, cannot_serve: bool) -> Advice {
     let peer = peer_of(record.pair, node);
     let status = |node: NodeId| view.get::<NodeStatus>(&node.to_string());
     let is_draining = |node: NodeId| view.get::<NodeOperation>(&node.to_string()).is_some();
@@ -24,7 +24,7 @@ pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, is_sh
     Advice {
         // A removed node has no status.
         is_peer_down: status(peer).is_none_or(NodeStatus::is_unresponsive),
-        should_hand_over: (is_requested || is_shutting_down) && record.holds_data() && can_receive(peer),
+        should_hand_over: (is_requested || cannot_serve) && record.holds_data() && can_receive(peer),
         should_take_over: status(peer).is_some_and(NodeStatus::is_being_evicted)
             && record.holds_data()
             && can_receive(node),

@@ -59,6 +59,16 @@ struct Memory {
     status: Option<Status>,
     suspended_since: Option<Instant>,
     failure: Option<Failure>,
+    /// Whether the standby has taken over since the mount began to fail.
+    has_handed_over: bool,
+}
+
+impl Memory {
+    /// The standby gets one turn. A damaged file system is the same on both copies, and would move back and forth.
+    fn gives_up_mounting(&self) -> bool {
+        let is_persistent = |failure: &Failure| failure.action == Action::Mount && failure.backoff == MAX_BACKOFF;
+        self.failure.as_ref().is_some_and(is_persistent) && !self.has_handed_over
+    }
 }
 
 /// Only the failed action backs off, so that it does not delay a takeover or the end of a suspension.
@@ -138,7 +148,7 @@ impl Agent {
     async fn pass(&self, memory: &mut Memory) -> io::Result<Option<Step>> {
         // The local view may be stale, which is enough to find that there is nothing to do. An idle volume therefore
         // causes no Raft traffic.
-        let Some(cached) = self.decide(self.store.view()).await? else { return Ok(None) };
+        let Some(cached) = self.decide(self.store.view(), memory).await? else { return Ok(None) };
         let is_suspended = matches!(cached.local.copy, LocalCopy::Attached(device) if device.is_suspended);
         memory.suspended_since = is_suspended.then(|| memory.suspended_since.unwrap_or_else(Instant::now));
         if !self.is_due(cached.step, memory) {
@@ -147,7 +157,7 @@ impl Agent {
         let Ok(Ok(view)) = timeout(STORE_TIMEOUT, self.store.linearizable_view()).await else {
             return self.pass_without_quorum(&cached.resource, memory).await;
         };
-        let Some(decision) = self.decide(view).await? else { return Ok(None) };
+        let Some(decision) = self.decide(view, memory).await? else { return Ok(None) };
         let action = match decision.step {
             Step::Act(action) => Some(action),
             Step::Commit(pair, action) if self.commit(&decision, pair).await => action,
@@ -168,13 +178,14 @@ impl Agent {
         Ok(action.map(Step::Act))
     }
 
-    async fn decide(&self, view: View) -> io::Result<Option<Decision>> {
+    async fn decide(&self, view: View, memory: &Memory) -> io::Result<Option<Decision>> {
         let Some(record) = view.get::<ReplicatedVolume>(&self.key).cloned() else { return Ok(None) };
         let resource = Resource::new(&view, &record, self.node);
         let local = self.observe(&resource).await?;
         let nobody = Pair::new(ReplicatedVolume::NO_NODE, ReplicatedVolume::NO_NODE);
         let pair = if record.phase == ReplicationPhase::Removed { nobody } else { record.pair };
-        let advice = advice(&view, &record, self.node, self.containers.is_shutting_down());
+        let advice =
+            advice(&view, &record, self.node, self.containers.is_shutting_down() || memory.gives_up_mounting());
         let step = next_step(pair, self.node, local, advice);
         Ok(Some(Decision { view, record, resource, local, step }))
     }
@@ -194,6 +205,8 @@ impl Agent {
         });
         match step {
             Step::Wait(status) => {
+                memory.has_handed_over |= status == Status::Standby && memory.gives_up_mounting();
+                memory.has_handed_over &= status != Status::Serving;
                 if memory.status.replace(status) != Some(status) {
                     tracing::info!(volume = self.name(), ?status, "the replicated volume has a new status");
                 }

@@ -263,9 +263,27 @@ async fn nothing_starts_after_a_failed_promotion_or_mount() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_primary_that_cannot_mount_hands_over_once() {
+    let unmounted = Device { is_mounted: false, ..SERVING };
+    let (fake, _agent) = start(PRIMARY, unmounted);
+    fake.state().failing = Some(Action::Mount);
+    assert_eq!(fake.actions_within(10).await.last(), Some(&Action::Demote));
+    assert_eq!(fake.pair().state, PairState::Released(LINK));
+
+    fake.state().device = STANDING_BY;
+    fake.update(|record| record.pair = Pair { primary: IN_SYNC.standby, standby: IN_SYNC.primary, ..IN_SYNC });
+    assert_eq!(fake.actions_within(10).await, []);
+    fake.state().device = unmounted;
+    fake.update(|record| record.pair = IN_SYNC);
+    assert_eq!(fake.actions_within(60).await, [Action::Mount; 8]);
+    assert_eq!(fake.pair(), IN_SYNC);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_backoff_of_a_failing_action_does_not_delay_the_end_of_a_suspension() {
     let (fake, _agent) = start(PRIMARY, Device { is_mounted: false, ..SERVING });
     fake.state().failing = Some(Action::Mount);
+    fake.set_state(STANDBY, NodeState::Ready, &[ENGINE_DETAIL]);
     fake.actions_within(17).await;
     fake.state().device = Device { is_mounted: false, ..HELD };
     assert_eq!(fake.actions_within(1).await, [Action::Disconnect, Action::Resume]);
