@@ -87,7 +87,7 @@ sim:
 	@target/debug/jaco-sim --seeds $(SEEDS) --seed $(SEED)
 
 bench:
-	@.ci/install build lab images sshd registry haproxy s3 watchers browser gvisor e2b peers
+	@.ci/install build lab images sshd registry haproxy s3 watchers browser gvisor e2b kernel drbd peers
 	@tests/bench/run
 
 # Elsewhere than on Debian as root, put mdbook and lychee on the PATH.

@@ -44,6 +44,7 @@ mod planner;
 mod process;
 mod projects;
 mod replicas;
+mod replication;
 mod report;
 mod rollouts;
 mod rounds;
@@ -82,6 +83,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('l', "the network", network::run),
     ('m', "HTTPS", https::run),
     ('n', "projects", projects::run),
+    ('n', "replicated volumes", replication::run),
     ('o', "the planner", planner::run),
     ('p', "comparison with Docker Swarm", swarm::run),
     ('q', "rollouts under load", rollouts::run),
@@ -104,6 +106,7 @@ const MEASUREMENTS: &[(char, &[&str])] = &[
     ('k', failures::MEASUREMENTS),
     ('l', network::MEASUREMENTS),
     ('m', https::MEASUREMENTS),
+    ('n', &["projects", "pgbench"]),
     ('p', swarm::MEASUREMENTS),
 ];
 

@@ -27,6 +27,9 @@ volumes: {data: }
 ";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    if !settings.wants("projects") {
+        return Ok(());
+    }
     let Some(lab) = start_lab("(n) projects", 3, report)? else { return Ok(()) };
     form(&lab)?;
     applies(settings, &lab)?.into_iter().for_each(|figure| report.add(Figure { part: 'n', ..figure }));

@@ -115,6 +115,10 @@ impl Bed {
         self.machine(node).power_on(load.database)
     }
 
+    pub(crate) fn stop_clients(&mut self) {
+        self.clients.clear();
+    }
+
     pub(crate) async fn set_partitioned(&self, is_partitioned: bool) -> anyhow::Result<()> {
         for machine in &self.machines {
             machine.set_isolated(is_partitioned).await?;

@@ -11,6 +11,7 @@ mod faults;
 mod guest;
 mod load;
 mod machine;
+mod pgbench;
 mod pressure;
 mod stand_in;
 mod wire;
@@ -53,6 +54,7 @@ async fn main() -> anyhow::Result<()> {
 enum Plan {
     Faults(Vec<Fault>),
     MemoryPressure(Duration),
+    Pgbench { rounds: usize },
 }
 
 /// Returns each case's name, database and plan.
@@ -69,9 +71,11 @@ fn cases() -> anyhow::Result<[(&'static str, &'static str, Plan); 6]> {
 }
 
 async fn run_case(directory: &Path, case: &str) -> anyhow::Result<()> {
-    let (_, database, plan) = cases()?.into_iter().find(|(name, ..)| *name == case).context("there is no such case")?;
+    let benchmark = ("pgbench", "postgres", Plan::Pgbench { rounds: setting("BENCH_ROUNDS", 1)? });
+    let found = cases()?.into_iter().chain([benchmark]).find(|(name, ..)| *name == case);
+    let (_, database, plan) = found.context("there is no such case")?;
     let mut bed = Bed::new(directory, database).await?;
-    let result = follow(&mut bed, plan).await;
+    let result = follow(&mut bed, directory, plan).await;
     if result.is_err() {
         bed.print_diagnostics().await;
     }
@@ -79,7 +83,7 @@ async fn run_case(directory: &Path, case: &str) -> anyhow::Result<()> {
     result
 }
 
-async fn follow(bed: &mut Bed, plan: Plan) -> anyhow::Result<()> {
+async fn follow(bed: &mut Bed, directory: &Path, plan: Plan) -> anyhow::Result<()> {
     bed.start().await?;
     match plan {
         Plan::Faults(faults) => {
@@ -88,6 +92,7 @@ async fn follow(bed: &mut Bed, plan: Plan) -> anyhow::Result<()> {
             }
         }
         Plan::MemoryPressure(duration) => pressure::run(bed, duration).await?,
+        Plan::Pgbench { rounds } => return pgbench::measure(bed, directory, rounds).await,
     }
     bed.compare_copies().await
 }
