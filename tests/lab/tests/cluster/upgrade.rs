@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_lab::{JacodOptions, announce, eventually};
+use jaco_lab::{JacodOptions, Project, announce, eventually};
 use serde_json::Value;
 
 use super::Rig;
@@ -89,10 +89,15 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     deploy(cluster.host(1), "old", 2)?;
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
+    let replicated = Project::new(
+        "{deployment: shop, volumes: {db: {copies: 2, size: 1g}}}",
+        "{services: {db: {image: jaco.test/web:1, pull_policy: never, volumes: ['db:/data']}}, volumes: {db: {}}}",
+    )?;
     for host in &hosts {
         // Commands that store newer records are unavailable until the last node is upgraded.
         let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
         expect_error(cluster.host(1), &init, 7, &["version_incompatible"])?;
+        expect_error(cluster.host(1), &["apply", &replicated.jaco()], 7, &["version_incompatible"])?;
         expect_error(cluster.host(1), &["alert", "silence"], 7, &["version_incompatible"])?;
         expect_error(cluster.host(1), &["floating-ip", "add", "192.0.2.100"], 7, &["version_incompatible"])?;
         expect_error(cluster.host(1), &["dns", "add", "example.org"], 7, &["version_incompatible"])?;
