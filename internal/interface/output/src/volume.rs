@@ -162,7 +162,7 @@ pub fn plan(paths: &[(String, String)]) -> String {
     );
     if paths.iter().any(|(_, mount_kind)| mount_kind.starts_with("seeded")) {
         text += "\nA seeded volume is initialized from your files, and pins the replicas that use it to their \
-                 node.\nIf nothing writes to the volume, add `:ro` so that the replicas can run on any node.";
+                 node, unless it is replicated.\nIf nothing writes to the volume, add `:ro` so that the replicas can run on any node.";
     }
     text
 }
