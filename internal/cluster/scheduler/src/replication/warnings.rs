@@ -1,8 +1,10 @@
-//! Warns about the data that a failover would lose although its volume is replicated.
+//! Warns about the data that a failover would lose although its volume is replicated, and the services that it would
+//! leave behind.
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Mount, ServiceName, ServiceSpec, VolumeName};
+use jaco_types::{DeploymentSpec, Mount, Placement, Reschedule, ServiceName, ServiceSpec, VolumeName};
 
+use super::group::placement;
 use super::settings::is_replicated;
 use crate::data::anonymous;
 use crate::databases::{image_name, is_database_directory, is_database_image};
@@ -23,6 +25,9 @@ pub fn warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         )
     }));
     for (name, service) in spec.services.iter().filter(|(_, service)| service.job.is_none()) {
+        if !replicated.is_empty() && !service.container.volumes().any(|key| replicated.contains(&key)) {
+            warnings.extend(stays_on_node(view, spec, (name, service)));
+        }
         let mut written = service.container.mounts.iter().filter_map(|mount| match mount {
             Mount::Volume { source, target, read_only: false, .. } => Some((source, target.as_str())),
             Mount::Volume { .. }
@@ -41,6 +46,20 @@ pub fn warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     warnings
 }
 
+/// A database image declares an anonymous volume, of which there is no record before its first start.
+fn stays_on_node(view: &View, spec: &DeploymentSpec, (name, service): (&ServiceName, &ServiceSpec)) -> Option<String> {
+    let has_tmpfs = service.container.mounts.iter().any(|mount| matches!(mount, Mount::Tmpfs(_)));
+    let has_anonymous_volume = (is_database_image(&service.container.image) && !has_tmpfs)
+        || !anonymous::copies_for(view, spec, name).is_empty();
+    let is_pinned = service.reschedule == Reschedule::Auto && (service.is_stateful() || has_anonymous_volume);
+    (is_pinned && *placement(service) != Placement::Global).then(|| {
+        format!(
+            "{name} stores data on its node, so it does not fail over; give it a replicated volume, or set \
+             `reschedule: always` for it in jaco.yaml if its data is disposable"
+        )
+    })
+}
+
 fn unsynced_writes(
     view: &View,
     spec: &DeploymentSpec,
@@ -57,7 +76,8 @@ fn unsynced_writes(
         return (!is_durable).then(|| {
             format!(
                 "{name} keeps recent writes only in memory, so a failover loses them; add `--appendonly yes \
-                 --appendfsync always` to its command, unless its configuration file has these settings"
+                 --appendfsync always` to its command, unless its configuration file has these settings. If it \
+                 has data, first run `redis-cli config set appendonly yes` in it, or it starts empty"
             )
         });
     }
