@@ -52,6 +52,11 @@ pub(crate) enum ReplicationError {
          `--force` to continue with one copy"
     )]
     NoReplacement { name: String, host: String },
+    #[error(
+        "without {host}, volume {name} cannot fail over, because two nodes lose their quorum if one fails; add another \
+         node first, or use `--force`"
+    )]
+    TooFewLeft { name: String, host: String },
     #[error("volume {name} is replicated, and {host} has a current copy; to change its node, use `jaco volume move`")]
     StillAvailable { name: String, host: String },
     #[error("volume {name} is in use by {user}; delete the deployment, or apply it without the volume")]
@@ -86,7 +91,9 @@ impl From<ReplicationError> for UserError {
             ReplicationError::NotADirectory { .. } | ReplicationError::CannotFailOver { .. } => {
                 ErrorCode::ValidationFailed
             }
-            ReplicationError::NoStandby { .. } | ReplicationError::NoReplacement { .. } => ErrorCode::DrainNoPlacement,
+            ReplicationError::NoStandby { .. }
+            | ReplicationError::NoReplacement { .. }
+            | ReplicationError::TooFewLeft { .. } => ErrorCode::DrainNoPlacement,
             ReplicationError::Foreign { .. }
             | ReplicationError::TooFewVoters { .. }
             | ReplicationError::NoNodes { .. }

@@ -9,7 +9,7 @@ use jaco_types::{
 };
 
 use super::group::Group;
-use super::{alone_on, put, start_over};
+use super::{MIN_VOTERS, alone_on, put, start_over};
 use crate::cluster::Cluster;
 use crate::data::{bound_node, mounts, node_name};
 use crate::error::ReplicationError;
@@ -168,7 +168,7 @@ fn can_switch_over(view: &View, cluster: &Cluster<'_>, record: &ReplicatedVolume
     standby.is_some() && group.plain_node.is_none() && record.holds_data() && record.pair.state.is_in_sync()
 }
 
-/// Rejects a drain or removal that would stop a replicated volume, or leave it with one copy for good.
+/// Rejects a drain or removal that would stop a replicated volume, leave it with one copy for good, or end its failover.
 pub(crate) fn check_node_operation(view: &View, node: NodeId, kind: NodeOperationKind) -> Result<(), ReplicationError> {
     let cluster = Cluster::with_load(view);
     for record in view.list::<ReplicatedVolume>().filter(|record| record.holds_data() && record.has_role(node)) {
@@ -181,6 +181,11 @@ pub(crate) fn check_node_operation(view: &View, node: NodeId, kind: NodeOperatio
         if kind == NodeOperationKind::Remove && others.all(|other| group.copy_obstacle(view, other).is_some()) {
             return Err(ReplicationError::NoReplacement { name, host });
         }
+    }
+    let ends_failover = view.count::<Node>() == MIN_VOTERS && is_responsive(view, node);
+    let replicated = view.list::<ReplicatedVolume>().find(|record| record.holds_data());
+    if let Some(record) = replicated.filter(|_| kind == NodeOperationKind::Remove && ends_failover) {
+        return Err(ReplicationError::TooFewLeft { name: record.name(), host: node_name(view, node) });
     }
     Ok(())
 }

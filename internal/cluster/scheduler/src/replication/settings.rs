@@ -9,13 +9,10 @@ use jaco_types::{
 };
 
 use super::group::{Group, placement};
-use super::{create, put};
+use super::{MIN_VOTERS, create, put};
 use crate::cluster::{Cluster, ClusterNode};
 use crate::data::{node_name, plain_nodes};
 use crate::error::{FailoverObstacle, MissingFeature, ReplicationError};
-
-/// With fewer, the loss of one node could also be the loss of the quorum that a failover needs.
-const MIN_VOTERS: usize = 3;
 
 /// What the nodes have just reported about their ability to store copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -150,6 +150,8 @@ fn a_drain_needs_a_standby_in_sync_and_a_removal_waits_for_its_replacement() {
     set_pair(&world, VOLUME, in_sync("b", "a"));
     assert_eq!((placed(&world), record(&world).request), (vec!["db b".to_owned()], None));
 
+    assert_rejected(request_operation(&world, "c", NodeOperationKind::Remove), "two nodes lose their quorum");
+    world.add_node("d");
     request_operation(&world, "a", NodeOperationKind::Remove).unwrap();
     assert_eq!(record(&world).request, Some(PairRequest::ReplaceStandby(node_id("c"))));
     assert!(replication::occupied(&world.view(), node_id("a")));
@@ -263,6 +265,21 @@ fn programs_that_do_not_sync_get_a_warning() {
 }
 
 #[test]
+fn a_service_that_would_stay_on_a_dead_node_gets_a_warning() {
+    let warnings = |other: ServiceSpec, volumes: &[&str]| {
+        let spec = replicating(shop([("db", with_image(db(), "postgres:15")), ("other", other)]), volumes, 2, GIB);
+        replication::warnings(&World::current(&NODES).view(), &spec).join("\n")
+    };
+    let redis = with_image(service(1), "redis:7");
+    for other in [redis.clone(), with_log(service(1))] {
+        assert!(warnings(other, &["data"]).starts_with("other stores data on its node, so it does not fail over"));
+    }
+    assert_eq!(warnings(service(1), &["data"]), "");
+    assert_eq!(warnings(ServiceSpec { reschedule: Reschedule::Always, ..redis.clone() }, &["data"]), "");
+    assert_eq!(warnings(redis, &[]), "");
+}
+
+#[test]
 fn a_diverged_copy_is_not_overwritten_for_the_sake_of_another_volume() {
     let world = running(replicating(shop([("db", with_log(db()))]), &["data", "log"], 2, GIB));
     world.set_node("a", NodeState::Down);
@@ -278,6 +295,7 @@ fn a_diverged_copy_is_not_overwritten_for_the_sake_of_another_volume() {
 #[test]
 fn a_replaced_standby_is_kept_if_the_primary_is_lost_before_its_successor_is_in_sync() {
     let world = running(replicated(db()));
+    world.add_node("d");
     request_operation(&world, "b", NodeOperationKind::Remove).unwrap();
     set_pair(&world, VOLUME, pair("a", "c", PairState::Syncing(AttachmentId(1))));
     let finished = world.fork();
