@@ -44,6 +44,8 @@ pub enum Command {
         /// If the replicas use this volume on several nodes, the node whose copy they stop using.
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
+        #[command(flatten)]
+        countdown: Countdown,
     },
     /// Recover data that a move, restore or scale-down left behind on a node, by starting a separate deployment on a
     /// duplicate of that volume.
@@ -151,12 +153,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 selector.find(&listing.replaced).or_else(|_| selector.find_preferring_used(&listing.volumes))?;
             let other_copies = listing.volumes.iter().filter(|other| *other != found && name(other) == name(found));
             other_copies.filter_map(volume::diverged_note).for_each(|note| invocation.warn(&note));
-            invocation.printer().show(&volume::detail(found))
+            invocation.printer().show(&volume::detail(found, &listing))
         }
         Command::Backup(arguments) => backup::run(arguments, &client, &listing, invocation).await,
         Command::Restore(arguments) => restore::run(arguments, &client, &listing, invocation).await,
-        Command::Use { volume, instead_of } => {
-            use_copy(volume, instead_of.as_deref(), &client, &listing, invocation).await
+        Command::Use { volume, instead_of, countdown } => {
+            use_copy((volume, instead_of.as_deref()), *countdown, &client, &listing, invocation).await
         }
         Command::Open { volume, second: second_deployment } => {
             open(volume, second_deployment, &client, &listing, invocation).await
@@ -171,13 +173,16 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 }
 
 async fn use_copy(
-    selector: &VolumeSelector,
-    instead_of: Option<&str>,
+    (selector, instead_of): (&VolumeSelector, Option<&str>),
+    countdown: Countdown,
     client: &Client,
     listing: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let replicated = selector.replicated_copy(listing).filter(|_| selector.node.is_some());
+    countdown
+        .warn_and_wait(&Vec::from_iter(replicated.iter().map(data_loss::replicated_use_warning)), invocation)
+        .await;
     let copy = replicated.map_or_else(|| selector.copy_to_use(listing), Ok)?;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
@@ -286,11 +291,11 @@ async fn remove(
 ) -> Result<(), Failure> {
     let replicated = selector.replicated_copy(listing);
     let (volume, warning) = match &replicated {
-        Some(copy) => (copy, data_loss::replicated_removal_warning(copy)),
+        Some(copy) => (copy, data_loss::replicated_removal_warning(copy, listing)),
         None => find_copy(selector, listing, VolumeCommand::Remove, invocation)
-            .map(|copy| (copy, data_loss::removal_warning(copy, listing)))?,
+            .map(|copy| (copy, Some(data_loss::removal_warning(copy, listing))))?,
     };
-    countdown.warn_and_wait(&[warning], invocation).await;
+    countdown.warn_and_wait(warning.as_slice(), invocation).await;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
     let name = name(volume);
     print_result(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)

@@ -107,7 +107,7 @@ fn state(volume: &Volume) -> &'static str {
     }
 }
 
-pub fn detail(volume: &Volume) -> Sentence {
+pub fn detail(volume: &Volume, listing: &ListVolumesResponse) -> Sentence {
     let Volume { engine_name, host, mountpoint, services, kept_files, .. } = volume.clone();
     let lines = [
         ("Volume:", &name(volume)),
@@ -118,6 +118,10 @@ pub fn detail(volume: &Volume) -> Sentence {
         ("Directory:", &mountpoint),
     ];
     let mut text = lines.map(|(label, value)| format!("{label:<11}{}", one_line(value))).join("\n");
+    for replicated in listing.replicated.iter().filter(|own| own.engine_name == engine_name && own.state != "removed") {
+        let [_, _, standby, state, size, free] = replicated_volume::row(replicated);
+        text += &format!("\nStandby:   {standby}, {state}\nSize:      {size}, {free} free");
+    }
     text.extend(diverged_note(volume).map(|note| format!("\n{note}")));
     if !kept_files.is_empty() {
         text += "\nModified by a container, and therefore not updated from the project:";
@@ -162,7 +166,8 @@ pub fn plan(paths: &[(String, String)]) -> String {
     );
     if paths.iter().any(|(_, mount_kind)| mount_kind.starts_with("seeded")) {
         text += "\nA seeded volume is initialized from your files, and pins the replicas that use it to their \
-                 node, unless it is replicated.\nIf nothing writes to the volume, add `:ro` so that the replicas can run on any node.";
+                 node, unless it is replicated.\nIf nothing writes to the volume, add `:ro` so that the replicas can run \
+                 on any node.";
     }
     text
 }

@@ -56,6 +56,10 @@ impl Volume<'_> {
         self.view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive())
     }
 
+    fn are_both_responsive(&self) -> bool {
+        self.nodes().into_iter().all(|node| self.is_responsive(node))
+    }
+
     fn status(&self, node: NodeId) -> Option<&ReplicatedCopyStatus> {
         self.vitals.get(&node)?.replicated_copies.get(&self.record.number.into())
     }
@@ -67,11 +71,11 @@ impl Volume<'_> {
 
     /// A standby's failure shows in the record only once the primary has held its writes.
     fn is_in_sync(&self) -> bool {
-        self.record.pair.state.is_in_sync() && self.nodes().into_iter().all(|node| self.is_responsive(node))
+        self.record.pair.state.is_in_sync() && self.are_both_responsive()
     }
 
     fn is_syncing(&self) -> bool {
-        matches!(self.record.pair.state, PairState::Syncing(_)) && self.is_responsive(self.record.pair.standby.node)
+        matches!(self.record.pair.state, PairState::Syncing(_)) && self.are_both_responsive()
     }
 
     fn describe(&self) -> v1::ReplicatedVolume {
@@ -129,10 +133,14 @@ impl Volume<'_> {
         };
         let wait = self.status(pair.primary.node).map(ReplicatedCopyStatus::wait);
         let (reason, advice) = match wait {
-            _ if !self.record.holds_data() => return None,
+            _ if !self.record.holds_data() && self.is_responsive(pair.primary.node) => return None,
+            _ if !self.record.holds_data() => (
+                format!("{primary} stopped responding before the data was copied"),
+                format!("bring back {primary} to lose nothing; otherwise, {}", self.restore_advice()),
+            ),
             _ if !self.is_responsive(pair.primary.node) && pair.state.is_in_sync() => (
                 format!("{primary} is not responding, and {standby} has not taken over"),
-                "bring back either node".to_owned(),
+                format!("bring back either node to lose nothing; otherwise, {}", self.restore_advice()),
             ),
             _ if !self.is_responsive(pair.primary.node) => (
                 format!("{primary} is not responding, and no other copy is in sync"),
@@ -157,7 +165,7 @@ impl Volume<'_> {
             Some(Wait::Unspecified | Wait::Takeover) if self.status(pair.primary.node)?.free_bytes.is_none() => (
                 self.error()?,
                 format!(
-                    "see `journalctl -k -u jaco` on {primary}; if it cannot be repaired, {}",
+                    "see `journalctl -u jaco` and `dmesg` on {primary}; if it cannot be repaired, {}",
                     if pair.state.is_in_sync() { self.restore_advice() } else { fallback }
                 ),
             ),
@@ -183,7 +191,7 @@ impl Volume<'_> {
         let (what, advice) = if let Some(error) = self.error() {
             (
                 format!("cannot be kept replicated: {error}"),
-                "JACO keeps retrying; see `journalctl -k -u jaco` on that node".to_owned(),
+                "JACO keeps retrying; see `journalctl -u jaco` and `dmesg` on that node".to_owned(),
             )
         } else if self.record.phase == ReplicationPhase::Disabling {
             return None;
@@ -198,11 +206,14 @@ impl Volume<'_> {
             );
             (format!("has one copy, because {host} is not responding"), advice)
         } else if !self.is_in_sync() || !self.record.holds_data() {
-            let advice =
-                "`jaco volume list` shows the progress; if there is none, see `journalctl -k -u jaco` on both nodes";
+            let advice = "`jaco volume list` shows the progress; if there is none, see `journalctl -u jaco` and `dmesg` on \
+                          both nodes";
             (format!("has one copy until it is copied to {host}"), advice.to_owned())
         } else if self.view.count::<Node>() < 3 {
-            ("cannot fail over, because a quorum would not survive that".to_owned(), "add a third node".to_owned())
+            (
+                "cannot fail over, because two nodes lose their quorum if one fails".to_owned(),
+                "add a third node".to_owned(),
+            )
         } else {
             let bytes = size_text(self.status(primary).filter(has_mismatch)?.mismatched_bytes);
             let advice = "the primary's data has replaced the standby's; check the disks and the memory of both nodes";

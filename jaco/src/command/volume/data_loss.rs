@@ -38,14 +38,27 @@ pub(super) fn removal_warning(volume: &Volume, listing: &ListVolumesResponse) ->
     )
 }
 
-pub(super) fn replicated_removal_warning(copy: &Volume) -> String {
+/// Returns `None` for the standby's copy, whose removal the daemon rejects.
+pub(super) fn replicated_removal_warning(copy: &Volume, listing: &ListVolumesResponse) -> Option<String> {
     let (name, host) = (name(copy), &copy.host);
     if copy.divergence.is_some() {
-        return format!(
+        return Some(format!(
             "this deletes the diverged copy of {name} on {host}, which may contain writes that no other copy has"
-        );
+        ));
     }
-    format!("this deletes both copies of {name}. To back it up first, run `jaco volume backup {name} FILE`")
+    let is_primary = listing.replicated.iter().any(|volume| volume.engine_name == copy.engine_name);
+    is_primary.then(|| {
+        format!("this deletes both copies of {name}. To back it up first, run `jaco volume backup {name} FILE`")
+    })
+}
+
+pub(super) fn replicated_use_warning(copy: &Volume) -> String {
+    format!(
+        "{} will continue without the writes that its copy on {} lacks. The other copy is kept as diverged. To lose \
+         nothing, bring back the node that `jaco status` names instead",
+        name(copy),
+        copy.host
+    )
 }
 
 pub(super) fn start_empty_warning(volume: &Volume) -> String {
@@ -90,5 +103,16 @@ mod tests {
             let warning = removal_warning(&volume, &listing);
             assert!(warning.contains(expected), "{warning}");
         }
+    }
+
+    #[test]
+    fn only_the_primary_stands_for_both_copies_of_a_replicated_volume() {
+        let replicated = vec![jaco_proto::v1::ReplicatedVolume { engine_name: "db".into(), ..Default::default() }];
+        let listing = ListVolumesResponse { replicated, ..Default::default() };
+        let warning = |name: &str| {
+            replicated_removal_warning(&Volume { engine_name: name.into(), ..Default::default() }, &listing)
+        };
+        assert!(warning("db").unwrap().contains("both copies"));
+        assert_eq!(warning("db.7.b"), None);
     }
 }

@@ -16,8 +16,9 @@ pub(super) fn check(
     volumes: &BTreeMap<VolumeName, VolumeSpec>,
     services: &Services,
 ) -> BTreeMap<String, Replication> {
-    let mounts = services.values().flat_map(|(service, _)| service.container.project_mounts());
-    let paths = Vec::from_iter(mounts.filter(|mount| !mount.read_only).map(|mount| mount.source.as_str()));
+    let mounts = || services.values().flat_map(|(service, _)| service.container.project_mounts());
+    let is_read_only = |name: &str| mounts().any(|mount| mount.source == name);
+    let paths = Vec::from_iter(mounts().filter(|mount| !mount.read_only).map(|mount| mount.source.as_str()));
     for VolumeEntry { name, position, .. } in &jaco.volumes {
         let problem = match volumes.iter().find(|(key, _)| key.as_str() == name) {
             Some((_, volume)) if volume.external || !volume.driver_opts.is_empty() => {
@@ -28,6 +29,7 @@ pub(super) fn check(
             }
             Some(_) => continue,
             None if paths.contains(&name.as_str()) => continue,
+            None if is_read_only(name) => "every service mounts it with `:ro`, so it needs no replication".to_owned(),
             None if name.starts_with('/') => {
                 "a host path cannot be replicated; use a named volume or a project directory".to_owned()
             }

@@ -3,7 +3,9 @@
 use jaco_proto::v1::replicated_copy_status::Wait;
 use jaco_proto::v1::{ReplicatedCopyStatus, Vitals};
 use jaco_state::Store;
-use jaco_types::{AttachmentId, CopyContent, NodeState, Pair, PairMember, PairState, ReplicatedVolume, VolumeCopy};
+use jaco_types::{
+    AttachmentId, CopyContent, NodeState, Pair, PairMember, PairState, ReplicatedVolume, ReplicationPhase, VolumeCopy,
+};
 
 use super::scene::Scene;
 
@@ -72,4 +74,14 @@ fn low_space_and_a_repaired_difference_are_reported() {
     assert_state(&scene, "in_sync", "had copies that differed");
     report(&mut scene, "c", |status| (status.mismatched_bytes, status.free_bytes) = (0, Some(SIZE / 20)));
     assert_state(&scene, "in_sync", "nearly full");
+}
+
+#[test]
+fn a_volume_is_unavailable_if_its_node_fails_while_replication_is_being_turned_on() {
+    let scene = scene(PairState::Syncing(AttachmentId(1)));
+    let record = scene.cluster.store.view().get::<ReplicatedVolume>("0").unwrap().clone();
+    scene.write(|transaction| _ = transaction.put(ReplicatedVolume { phase: ReplicationPhase::Enabling, ..record }));
+    assert_state(&scene, "syncing", "has one copy until it is copied to b");
+    scene.set_state("c", NodeState::Down);
+    assert_state(&scene, "enabling", "is unavailable: c stopped responding before the data was copied");
 }

@@ -167,7 +167,8 @@ fn replicated_volumes_name_a_plain_volume_or_a_writable_project_directory() {
         ("data: {copies: 2, size: 20}", "from 128m"),
         ("date: {copies: 1}", "`data`"),
         ("nfs: {copies: 2, size: 1g}", "`external`"),
-        ("./static: {copies: 2, size: 1g}", "writable project directory"),
+        ("./static: {copies: 2, size: 1g}", "with `:ro`"),
+        ("./other: {copies: 2, size: 1g}", "writable project directory"),
         ("/srv: {copies: 2, size: 1g}", "a host path"),
         ("./uploads: {copies: 1}, ./uploads/: {copies: 1}", "listed twice"),
     ] {
