@@ -25,7 +25,10 @@ pub(crate) async fn measure(bed: &mut Bed, directory: &Path, rounds: usize) -> a
     let pgbench = async |port: u16, options: &str| {
         let connection = format!("--host={} --port={port} --username=postgres", primary.address());
         let mut command = Command::new("chroot");
-        command.arg(directory.join("root")).arg("/postgres/pgbench").env("LC_ALL", "C");
+        command
+            .arg(directory.join("root"))
+            .arg("/postgres/pgbench")
+            .envs([("LC_ALL", "C"), ("PGDATABASE", "postgres")]);
         run(command.args(connection.split(' ')).args(options.split(' '))).await
     };
     for (_, port) in SIDES {
