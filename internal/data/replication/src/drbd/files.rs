@@ -41,6 +41,10 @@ impl Files {
 
     /// Creates a copy with an empty file system. It appears atomically, and never replaces existing files.
     pub(super) async fn create(&self) -> io::Result<()> {
+        // The final rename would fail too, but a logical volume would have been formatted by then.
+        if if_present(self.directory.join(DATA).symlink_metadata())?.is_some() {
+            return Err(io::Error::other(format!("{} already has data; move it away", self.directory.display())));
+        }
         let temporary = self.directory.with_added_extension("new");
         if_present(fs::remove_dir_all(&temporary))?;
         create_directory(&temporary, 0o700)?;
@@ -204,6 +208,16 @@ mod tests {
         check_synchronous_writes("6.12.57+deb13-amd64", XFS_MAGIC).unwrap();
         assert!(check_synchronous_writes("5.15.0-91-generic", EXT4_MAGIC).unwrap_err().to_string().contains("6.1"));
         assert!(check_synchronous_writes("7.0.0", BTRFS_MAGIC).unwrap_err().to_string().contains("ext4 or XFS"));
+    }
+
+    #[tokio::test]
+    async fn creating_a_copy_leaves_an_existing_logical_volume_alone() {
+        let storage = tempfile::tempdir().unwrap();
+        let files = Files { directory: storage.path().join("db"), minor: 0, size: MIB, volume_group: None };
+        fs::create_dir(&files.directory).unwrap();
+        symlink(storage.path().join("device"), files.directory.join(DATA)).unwrap();
+        assert!(files.create().await.unwrap_err().to_string().contains("already has data"));
+        assert!(!storage.path().join("db.new").exists());
     }
 
     #[test]
