@@ -203,9 +203,11 @@ pub(crate) fn follows_standby(view: &View, cluster: &Cluster<'_>, replica: &Repl
     own.peek().is_some() && own.all(leaves)
 }
 
-/// Whether a node is still the primary or the standby of a volume.
+/// Whether a node is still the primary or the standby of a volume, or has the only other copy until its successor is in
+/// sync. A node that does not respond is not kept for that outdated copy.
 pub(crate) fn occupied(view: &View, node: NodeId) -> bool {
-    view.list::<ReplicatedVolume>().any(|record| record.holds_data() && record.has_role(node))
+    let is_former = |record: &ReplicatedVolume| record.former_standby == Some(node) && is_responsive(view, node);
+    view.list::<ReplicatedVolume>().any(|record| record.holds_data() && (record.has_role(node) || is_former(record)))
 }
 
 /// Returns a volume on this node that is about to be in sync again, because both of its nodes respond.

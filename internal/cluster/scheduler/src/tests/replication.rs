@@ -155,6 +155,10 @@ fn a_drain_needs_a_standby_in_sync_and_a_removal_waits_for_its_replacement() {
     request_operation(&world, "a", NodeOperationKind::Remove).unwrap();
     assert_eq!(record(&world).request, Some(PairRequest::ReplaceStandby(node_id("c"))));
     assert!(replication::occupied(&world.view(), node_id("a")));
+    set_pair(&world, VOLUME, pair("b", "c", PairState::Syncing(AttachmentId(1))));
+    assert!(replication::occupied(&world.view(), node_id("a")));
+    set_pair(&world, VOLUME, in_sync("b", "c"));
+    assert!(!replication::occupied(&world.view(), node_id("a")));
 }
 
 #[test]
