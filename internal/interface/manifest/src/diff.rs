@@ -186,13 +186,10 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         objects.insert(("network", name.to_string()), fields(network, &no_secrets));
     }
     for (name, volume) in &spec.volumes {
-        objects.insert(
-            ("volume", name.to_string()),
-            fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &no_secrets),
-        );
-    }
-    for (name, replication) in &spec.replication {
-        objects.entry(("volume", name.clone())).or_default().extend(fields(replication, &no_secrets));
+        let mut settings = fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &no_secrets);
+        settings
+            .extend(spec.replication_of(name).into_iter().flat_map(|replication| fields(&replication, &no_secrets)));
+        objects.insert(("volume", name.to_string()), settings);
     }
     for (key, secret) in &spec.secrets {
         let (kind, name) = key

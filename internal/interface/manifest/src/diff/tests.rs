@@ -63,6 +63,20 @@ fn changes_are_listed_by_field_and_secrets_are_hidden() {
 }
 
 #[test]
+fn a_replicated_project_directory_is_listed_once() {
+    let old = spec("", OLD);
+    let mut new = old.clone();
+    let project = serde_json::from_str(r#"{"path": "./uploads"}"#).unwrap();
+    new.volumes.insert("uploads".parse().unwrap(), jaco_types::VolumeSpec { project, ..Default::default() });
+    new.replication.insert("./uploads".to_owned(), jaco_types::Replication { copies: 2, size: 1, sync: false });
+    assert_eq!(diff(Some(&old), &new).to_string(), "+ volume/uploads\n");
+
+    let mut grown = new.clone();
+    grown.replication.values_mut().for_each(|replication| replication.size = 2);
+    assert_eq!(diff(Some(&new), &grown).to_string(), "~ volume/uploads size: 1 -> 2\n");
+}
+
+#[test]
 fn an_apply_after_a_restart_shows_no_change() {
     let file = spec("", OLD);
     let mut restarted = file.clone();

@@ -7,6 +7,7 @@ use crate::project_paths::normalize;
 use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
+use crate::reading::scalar::parse_size;
 
 static VOLUME: Table = Table { scope: "jaco.volumes", keys: &[key("copies"), key("size"), key("sync")] };
 
@@ -61,11 +62,8 @@ fn replication(report: &mut Report<'_>, field: &Field<'_>) -> Option<Replication
 }
 
 fn volume_size(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
-    let size = read::size(report, field)?;
-    if !(MIN_SIZE..=MAX_SIZE).contains(&size) {
-        report.wrong_type(field, "a size from 128m to 16000g");
-        return None;
-    }
+    let parse = |text: &str| parse_size(text).filter(|size| (MIN_SIZE..=MAX_SIZE).contains(size));
+    let size = read::parsed(report, field, parse, "a size from 128m to 16000g")?;
     // LVM's default extent size.
     Some(size.next_multiple_of(4 * MIB))
 }

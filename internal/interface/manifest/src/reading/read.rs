@@ -32,7 +32,12 @@ pub(crate) fn text(report: &mut Report<'_>, field: &Field<'_>) -> Option<String>
 }
 
 /// Parses a scalar with `parse`. `expected` describes the expected value in the error message.
-fn parsed<T>(report: &mut Report<'_>, field: &Field<'_>, parse: fn(&str) -> Option<T>, expected: &str) -> Option<T> {
+pub(crate) fn parsed<T>(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    parse: fn(&str) -> Option<T>,
+    expected: &str,
+) -> Option<T> {
     let text = text(report, field)?;
     let value = parse(&text);
     if value.is_none() {

@@ -165,6 +165,7 @@ fn replicated_volumes_name_a_plain_volume_or_a_writable_project_directory() {
         ("data: {size: 1g}", "`copies` is required"),
         ("data: {copies: 3, size: 1g}", "between 1 and 2"),
         ("data: {copies: 2, size: 20}", "from 128m"),
+        ("data: {copies: 2, size: 20Gi}", "from 128m"),
         ("date: {copies: 1}", "`data`"),
         ("nfs: {copies: 2, size: 1g}", "`external`"),
         ("./static: {copies: 2, size: 1g}", "with `:ro`"),
