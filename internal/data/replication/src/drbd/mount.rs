@@ -31,6 +31,9 @@ pub(super) struct Mounter(KeyedLock);
 impl Mounter {
     pub(super) async fn mount(&self, resource: &Resource) -> io::Result<()> {
         let (device, flags) = (device(resource), flags(resource));
+        // A page that changes while it is written reaches the two disks with different contents. Some kernels lose this
+        // setting when the disk is attached, and ext4 reads it when it mounts.
+        fs::write(format!("/sys/block/drbd{}/queue/stable_writes", resource.minor), "1")?;
         let operation = self.run(resource.mount_point(), move |target| {
             create_private_directory(target)?;
             if is_mounted(target)? { Ok(()) } else { Ok(mount(device, target, "ext4", flags, OPTIONS)?) }
