@@ -9,6 +9,7 @@ use jaco_controlplane::{
     HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, trusted_ca_fingerprints,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
+use jaco_replication::{MAX_STALL, StallMeter};
 use jaco_runtime::LeaseHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +28,7 @@ pub(crate) struct NodeReporter {
     config: Config,
     host: HostSampler,
     syncs: SyncMeter,
+    stalls: StallMeter,
     credential: Arc<LiveCredential>,
     authorities: Arc<LiveAuthorities>,
     /// The public addresses, and when they were listed.
@@ -48,6 +50,7 @@ impl NodeReporter {
             config,
             host,
             syncs: SyncMeter::default(),
+            stalls: StallMeter::default(),
             credential,
             authorities,
             addresses: Mutex::default(),
@@ -79,9 +82,13 @@ impl SessionSource for NodeReporter {
         let (cpu, memory) =
             self.host.sample().inspect(|(cpu, memory)| self.meter.record_utilization(cpu.max(*memory))).unzip();
         let log = self.replicated_store.status().log;
-        let sync = self.syncs.sample(&log);
+        let sync = self.syncs.sample(&log).max(self.stalls.sample());
         let disk_full = log.disk_full;
         NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full }
+    }
+
+    fn is_disk_hung(&self) -> bool {
+        self.stalls.sample() >= MAX_STALL
     }
 
     fn demand(&self) -> Option<jaco_proto::v1::Demand> {

@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     StandbyPaused,
     PrimaryDisk,
     StandbyDisk,
+    PrimaryDiskHung,
+    StandbyDiskHung,
     PrimaryRestored,
     StandbyRestored,
     AgentKilledInTakeover,
@@ -44,7 +46,7 @@ struct Roles {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Fault; 17] = [
+    pub(crate) const ALL: [Fault; 19] = [
         Fault::PrimaryPower,
         Fault::StandbyPower,
         Fault::BothPower,
@@ -56,6 +58,8 @@ impl Fault {
         Fault::StandbyPaused,
         Fault::PrimaryDisk,
         Fault::StandbyDisk,
+        Fault::PrimaryDiskHung,
+        Fault::StandbyDiskHung,
         Fault::PrimaryRestored,
         Fault::StandbyRestored,
         Fault::AgentKilledInTakeover,
@@ -101,16 +105,14 @@ impl Fault {
             Fault::StandbyPaused => pause(bed, standby, primary).await,
             Fault::PrimaryDisk => fail_disk(bed, primary, standby).await,
             Fault::StandbyDisk => fail_disk(bed, standby, primary).await,
+            Fault::PrimaryDiskHung => hang_disk(bed, primary, standby).await,
+            Fault::StandbyDiskHung => hang_disk(bed, standby, primary).await,
             Fault::PrimaryRestored => restore(bed, primary).await,
             Fault::StandbyRestored => restore(bed, standby).await,
             Fault::AgentKilledInTakeover => kill_agent_in_takeover(bed, roles).await,
             Fault::PrimaryPowerInResync => fail_power_in_resync(bed, primary, roles).await,
             Fault::StandbyPowerInResync => fail_power_in_resync(bed, standby, roles).await,
-            Fault::Switchover => {
-                bed.arbiter.update(|record| record.request = Some(PairRequest::SwitchOver(standby))).await?;
-                bed.wait_for_writes(standby).await?;
-                bed.arbiter.update(|record| record.request = None).await
-            }
+            Fault::Switchover => switch_over(bed, standby).await,
         }
     }
 }
@@ -119,6 +121,15 @@ async fn fail_power(bed: &mut Bed, victim: NodeId, survivor: NodeId) -> anyhow::
     bed.machine(victim).power_off().await?;
     bed.wait_for_writes(survivor).await?;
     bed.power_on(victim)
+}
+
+/// The machines' kernel keeps stable writes on by itself, so the test clears the setting as newer kernels do.
+async fn switch_over(bed: &mut Bed, standby: NodeId) -> anyhow::Result<()> {
+    bed.machine(standby).shell("echo 0 >/sys/block/drbd100000/queue/stable_writes").await?;
+    bed.arbiter.update(|record| record.request = Some(PairRequest::SwitchOver(standby))).await?;
+    bed.wait_for_writes(standby).await?;
+    bed.machine(standby).shell("grep 1 /sys/block/drbd100000/queue/stable_writes").await?;
+    bed.arbiter.update(|record| record.request = None).await
 }
 
 async fn partition(bed: &Bed, without_quorum: &[NodeId], survivor: NodeId) -> anyhow::Result<()> {
@@ -169,6 +180,13 @@ async fn fail_disk(bed: &mut Bed, victim: NodeId, survivor: NodeId) -> anyhow::R
     })
     .await?;
     fail_power(bed, victim, survivor).await
+}
+
+async fn hang_disk(bed: &mut Bed, victim: NodeId, survivor: NodeId) -> anyhow::Result<()> {
+    bed.machine(victim).set_disk_hung(true).await?;
+    sleep(OBSERVATION).await;
+    bed.wait_for_writes(survivor).await?;
+    bed.machine(victim).set_disk_hung(false).await
 }
 
 /// Both copies receive rows after the snapshot, so DRBD's bitmap does not show that the snapshot lacks them.

@@ -50,6 +50,8 @@ impl Machine {
 
     pub(crate) fn power_on(&mut self, database: &str) -> anyhow::Result<()> {
         let n = self.node.0;
+        // One of the databases covers disks with large sectors.
+        let sector = if database == "sqlite" { 4096 } else { 512 };
         // The cloud kernel has NVMe and ext4 built in, so it needs no initramfs. Changes to the root are discarded.
         // If only one CPU is possible, QEMU 7 omits the guest's memory barriers, and a virtio queue can stall forever.
         let options = format!(
@@ -57,7 +59,8 @@ impl Machine {
              -chardev file,id=console,path=console{n},append=on -serial chardev:console \
              -drive file=root.img,format=raw,if=none,id=root,snapshot=on -device nvme,serial=root,drive=root \
              -drive file=test.img,format=raw,if=none,id=test,readonly=on -device virtio-blk-pci,drive=test \
-             -drive file=disk{n},format=raw,if=none,id=disk -device virtio-blk-pci,drive=disk \
+             -drive file=disk{n},format=raw,if=none,id=disk \
+             -device virtio-blk-pci,drive=disk,logical_block_size={sector},physical_block_size={sector} \
              -nic tap,ifname=tap{n},script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0{n}"
         );
         let kernel_options = format!(
@@ -85,8 +88,18 @@ impl Machine {
 
     /// Makes all I/O on the disk fail until the machine is powered on again.
     pub(crate) async fn fail_disk(&mut self) -> anyhow::Result<()> {
+        self.send_to_monitor("drive_del disk").await
+    }
+
+    /// Makes all I/O on the disk hang, or lets it complete.
+    pub(crate) async fn set_disk_hung(&mut self, is_hung: bool) -> anyhow::Result<()> {
+        let bytes_per_second = u8::from(is_hung);
+        self.send_to_monitor(&format!("block_set_io_throttle disk {bytes_per_second} 0 0 0 0 0")).await
+    }
+
+    async fn send_to_monitor(&mut self, command: &str) -> anyhow::Result<()> {
         let monitor = self.emulator.as_mut().and_then(|emulator| emulator.stdin.as_mut());
-        Ok(monitor.context("the machine is off")?.write_all(b"drive_del disk\n").await?)
+        Ok(monitor.context("the machine is off")?.write_all(format!("{command}\n").as_bytes()).await?)
     }
 
     pub(crate) async fn take_snapshot(&self) -> anyhow::Result<()> {

@@ -25,7 +25,7 @@ pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, canno
         // A removed node has no status.
         is_peer_down: status(peer).is_none_or(NodeStatus::is_unresponsive),
         should_hand_over: (is_requested || cannot_serve) && record.holds_data() && can_receive(peer),
-        should_take_over: status(peer).is_some_and(NodeStatus::is_being_evicted)
+        should_take_over: status(peer).is_some_and(|peer| peer.is_being_evicted() || peer.is_hung())
             && record.holds_data()
             && can_receive(node),
         replacement,

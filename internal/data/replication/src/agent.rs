@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::advice::advice;
 use crate::driver::{Containers, Driver, Resource};
-use crate::local::{Action, Local, LocalCopy, Workload};
+use crate::local::{Action, Disk, Local, LocalCopy, Workload};
 use crate::protocol::{Status, Step, action_without_quorum, next_step};
 
 #[cfg(test)]
@@ -26,6 +26,10 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_HOLD: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
+/// Each time that a standby's disk fails, the primary's writes are held for a moment.
+const MAX_REATTACH_BACKOFF: Duration = Duration::from_secs(300);
+/// How long a failure of the standby's disk is remembered.
+const DISK_FAILURE_PERIOD: Duration = Duration::from_secs(600);
 
 /// The control loop for one volume on one node.
 pub struct Agent {
@@ -50,6 +54,8 @@ pub struct Health {
     pub status: Option<Status>,
     /// Why its latest step has failed.
     pub error: Option<String>,
+    /// Until when the node should not be the standby, because its disk keeps failing.
+    pub unfit_until: Option<Instant>,
 }
 
 /// What an agent remembers between passes. Losing it only delays a step or repeats a log line.
@@ -59,6 +65,8 @@ struct Memory {
     status: Option<Status>,
     suspended_since: Option<Instant>,
     failure: Option<Failure>,
+    /// When the standby's disk last failed, and for how long it then stays detached.
+    disk_failure: Option<(Instant, Duration)>,
     /// Whether the standby has taken over since the mount began to fail.
     has_handed_over: bool,
 }
@@ -121,7 +129,7 @@ impl Agent {
                 if self.health.borrow().error != error {
                     tracing::warn!(volume = self.name(), error, "cannot read the state of the replicated volume");
                 }
-                self.set_health(|health| *health = Health { status: None, error });
+                self.set_health(|health| (health.status, health.error) = (None, error));
                 None
             });
             let is_repeated = std::mem::replace(&mut memory.last_step, step) == step;
@@ -166,7 +174,23 @@ impl Agent {
         if let Some(action) = action {
             self.perform(&decision.resource, action, memory).await;
         }
+        let has_failed = matches!(decision.local.copy, LocalCopy::Attached(device) if device.disk == Disk::Failed);
+        if has_failed && action == Some(Action::Detach) && decision.record.pair.standby.node == self.node {
+            self.record_disk_failure(memory);
+        }
         Ok(Some(decision.step))
+    }
+
+    /// A disk that fails only some writes can be attached again, so no action fails that would back off.
+    fn record_disk_failure(&self, memory: &mut Memory) {
+        let recent = memory.disk_failure.filter(|(at, _)| at.elapsed() < DISK_FAILURE_PERIOD);
+        let backoff = recent.map_or(MIN_BACKOFF, |(_, backoff)| MAX_REATTACH_BACKOFF.min(backoff * 4));
+        memory.disk_failure = Some((Instant::now(), backoff));
+        self.set_health(|health| {
+            let text = "the disk has returned I/O errors; it is faulty, or has larger sectors than the primary's";
+            health.error.get_or_insert_with(|| text.to_owned());
+            health.unfit_until = (backoff >= MAX_BACKOFF).then(|| Instant::now() + DISK_FAILURE_PERIOD);
+        });
     }
 
     async fn pass_without_quorum(&self, resource: &Resource, memory: &mut Memory) -> io::Result<Option<Step>> {
@@ -200,7 +224,7 @@ impl Agent {
 
     fn is_due(&self, step: Step, memory: &mut Memory) -> bool {
         self.set_health(|health| match step {
-            Step::Wait(status) => *health = Health { status: Some(status), error: None },
+            Step::Wait(status) => (health.status, health.error) = (Some(status), None),
             Step::Act(_) | Step::Commit(..) => health.status = None,
         });
         match step {
@@ -210,6 +234,11 @@ impl Agent {
                 if memory.status.replace(status) != Some(status) {
                     tracing::info!(volume = self.name(), ?status, "the replicated volume has a new status");
                 }
+                false
+            }
+            Step::Act(Action::Attach { .. })
+                if memory.disk_failure.is_some_and(|(at, backoff)| at.elapsed() < backoff) =>
+            {
                 false
             }
             Step::Commit(_, None) => true,

@@ -20,6 +20,7 @@ mod lvm;
 mod maintenance;
 mod mount;
 mod requirements;
+mod stall;
 mod status;
 
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ use self::attachment::{Attachment, Link};
 use self::command::{check_idle, run, run_exclusively};
 use self::files::Files;
 use self::mount::Mounter;
+pub use self::stall::{MAX_STALL, StallMeter};
 use self::status::{KernelState, PROC_DRBD};
 use crate::driver::{Driver, RUNTIME, Resource};
 use crate::local::{Action, Connection, Device, LocalCopy};

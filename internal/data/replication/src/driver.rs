@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddrV4;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use jaco_state::{BoxFuture, View};
@@ -13,6 +14,7 @@ use crate::local::{Action, LocalCopy, Workload};
 
 /// Far above the minor numbers that operators and other tools choose for their own DRBD devices.
 const FIRST_MINOR: u32 = 100_000;
+pub(crate) const MINORS: RangeInclusive<u32> = FIRST_MINOR..=FIRST_MINOR + u8::MAX as u32;
 const FIRST_PORT: u16 = 7800;
 
 /// The directory for mount points and other state that a reboot must delete.
@@ -67,7 +69,7 @@ impl Resource {
 
     /// Rejects settings that would make root change other files or devices.
     pub(crate) fn validate(&self) -> io::Result<()> {
-        let is_own = (FIRST_MINOR..=FIRST_MINOR + u32::from(u8::MAX)).contains(&self.minor);
+        let is_own = MINORS.contains(&self.minor);
         let is_file_name = self.name.contains('.') && !self.name.starts_with('.') && !self.name.contains('/');
         if is_own && is_file_name { Ok(()) } else { Err(io::Error::other("invalid volume name or device number")) }
     }

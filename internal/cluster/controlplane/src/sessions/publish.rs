@@ -24,7 +24,7 @@ pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
 /// Message of the disk-full condition.
 const DISK_FULL_MESSAGE: &str = "the data directory's disk has no space left for the Raft log; free up disk space";
-const DISK_STALLED_MESSAGE: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
+const DISK_STALLED_MESSAGE: &str = "a write to the disk is hanging; check `dmesg` for disk failures";
 /// A disk counts as stalled once a write takes this long, and until several consecutive heartbeats report fast writes.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 const RECOVERY_THRESHOLD: Duration = Duration::from_secs(1);

@@ -103,6 +103,7 @@ impl SessionDialer for Dialer {
 struct FakeDaemon {
     identity: Mutex<SessionIdentity>,
     sync_ms: AtomicU64,
+    is_disk_hung: AtomicBool,
     lease: Mutex<Option<Lease>>,
     removed: AtomicBool,
 }
@@ -115,6 +116,10 @@ impl SessionSource for FakeDaemon {
     fn sample(&self) -> NodeSample {
         let sync = Duration::from_millis(self.sync_ms.load(Ordering::Relaxed));
         NodeSample { reconciled: true, sync, ..NodeSample::default() }
+    }
+
+    fn is_disk_hung(&self) -> bool {
+        self.is_disk_hung.load(Ordering::Relaxed)
     }
 }
 
@@ -212,6 +217,7 @@ impl Lab {
         let daemon = Arc::new(FakeDaemon {
             identity: Mutex::new(identity),
             sync_ms: AtomicU64::new(1),
+            is_disk_hung: AtomicBool::new(false),
             lease: Mutex::default(),
             removed: AtomicBool::new(false),
         });
@@ -308,6 +314,10 @@ impl Lab {
 
     pub(crate) fn set_sync(&self, id: u64, sync: Duration) {
         self.hosts[&id].daemon.sync_ms.store(u64::try_from(sync.as_millis()).unwrap(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_disk_hung(&self, id: u64, is_hung: bool) {
+        self.hosts[&id].daemon.is_disk_hung.store(is_hung, Ordering::Relaxed);
     }
 
     pub(crate) async fn until(&self, what: &str, mut holds: impl FnMut(&Lab) -> bool) {

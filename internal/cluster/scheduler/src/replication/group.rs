@@ -90,7 +90,7 @@ impl<'a> Group<'a> {
                 Some(format!("{host} has another copy of {name}, which `jaco volume remove` deletes"))
             } else {
                 let is_candidate = record.is_none_or(|record| record.candidates.contains(&node.id));
-                (!is_candidate).then(|| format!("{host} lacks DRBD, kernel WireGuard or the disk space"))
+                (!is_candidate).then(|| format!("{host} lacks DRBD, kernel WireGuard, disk space or a working disk"))
             }
         };
         self.obstacle(node).or_else(|| self.volumes.iter().find_map(of_volume))

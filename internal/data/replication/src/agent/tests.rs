@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use jaco_state::{BoxFuture, Commit, ProposeError};
 use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_store, ready_node};
 use jaco_types::{
-    AttachmentId, CopyContent, ENGINE_DETAIL, EVICTED_DETAIL, NodeState, NodeStatus, PairMember, PairRequest,
-    PairState, VolumeCopy,
+    AttachmentId, CopyContent, DISK_STALLED_DETAIL, ENGINE_DETAIL, EVICTED_DETAIL, NodeState, NodeStatus, PairMember,
+    PairRequest, PairState, VolumeCopy,
 };
 use tokio::task::JoinSet;
 
@@ -40,11 +40,13 @@ const HELD: Device =
 struct Fake {
     store: TestStore,
     state: Mutex<State>,
+    health: watch::Sender<Health>,
 }
 
 struct State {
     device: Device,
     workload: Workload,
+    is_attached: bool,
     actions: Vec<Action>,
     failing: Option<Action>,
     has_quorum: bool,
@@ -89,7 +91,8 @@ impl Fake {
             Action::Mount | Action::Unmount => state.device.is_mounted = action == Action::Mount,
             Action::Start => state.workload = Workload::Allowed,
             Action::Stop | Action::Kill => state.workload = Workload::Gone,
-            Action::Create | Action::Attach { .. } | Action::Connect { .. } | Action::Detach => panic!("{action:?}"),
+            Action::Attach { .. } | Action::Detach => state.is_attached = action != Action::Detach,
+            Action::Create | Action::Connect { .. } => panic!("{action:?}"),
         }
         Ok(())
     }
@@ -103,7 +106,9 @@ impl Fake {
 
 impl Driver for Fake {
     fn observe<'a>(&'a self, _: &'a Resource) -> BoxFuture<'a, io::Result<LocalCopy>> {
-        Box::pin(async { Ok(LocalCopy::Attached(self.state().device)) })
+        let state = self.state();
+        let copy = if state.is_attached { LocalCopy::Attached(state.device) } else { LocalCopy::Detached };
+        Box::pin(async move { Ok(copy) })
     }
 
     fn perform<'a>(&'a self, _: &'a Resource, action: Action) -> BoxFuture<'a, io::Result<()>> {
@@ -155,9 +160,19 @@ impl StoreWrapper for FakeStore {
 fn start(node: NodeId, device: Device) -> (Arc<Fake>, JoinSet<()>) {
     let workload = if device.is_mounted { Workload::Allowed } else { Workload::Gone };
     let (actions, failing, loses_responses, linearizable_reads, flushes) = Default::default();
-    let state =
-        State { device, workload, actions, failing, has_quorum: true, loses_responses, linearizable_reads, flushes };
-    let fake = Arc::new(Fake { store: cluster_store(&["a", "b", "c"]), state: Mutex::new(state) });
+    let state = State {
+        device,
+        workload,
+        is_attached: true,
+        actions,
+        failing,
+        has_quorum: true,
+        loses_responses,
+        linearizable_reads,
+        flushes,
+    };
+    let fake =
+        Arc::new(Fake { store: cluster_store(&["a", "b", "c"]), state: Mutex::new(state), health: Default::default() });
     let volume = VolumeCopy::new("db".into(), PRIMARY, "shop".parse().unwrap(), "db".into());
     fake.put(ReplicatedVolume::new(0, &volume, 1 << 30, IN_SYNC));
     let store = Arc::new(AsStore(FakeStore(fake.clone())));
@@ -167,7 +182,7 @@ fn start(node: NodeId, device: Device) -> (Arc<Fake>, JoinSet<()>) {
         store,
         driver: fake.clone(),
         containers: fake.clone(),
-        health: Default::default(),
+        health: fake.health.clone(),
     };
     (fake, JoinSet::from_iter([async move { agent.run().await }]))
 }
@@ -236,6 +251,18 @@ async fn the_standby_takes_over_from_an_evicted_primary_unless_it_is_faulty_itse
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_standby_takes_over_from_a_connected_primary_that_went_down_with_a_stalled_disk() {
+    let (fake, _agent) = start(STANDBY, STANDING_BY);
+    fake.set_state(PRIMARY, NodeState::Unreachable, &[DISK_STALLED_DETAIL]);
+    assert_eq!(fake.actions_within(60).await, [], "a busy primary has slow writes, and misses heartbeats");
+    fake.set_state(PRIMARY, NodeState::Down, &[]);
+    assert_eq!(fake.actions_within(60).await, [], "only its daemon has stopped");
+
+    fake.set_state(PRIMARY, NodeState::Down, &[DISK_STALLED_DETAIL]);
+    assert_eq!(fake.actions_within(1).await, [Action::Disconnect, Action::Promote, Action::Mount, Action::Start]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_primary_stops_and_unmounts_before_a_requested_switchover() {
     let (fake, _agent) = start(PRIMARY, SERVING);
     fake.update(|record| record.request = Some(PairRequest::SwitchOver(STANDBY)));
@@ -287,6 +314,18 @@ async fn the_backoff_of_a_failing_action_does_not_delay_the_end_of_a_suspension(
     fake.actions_within(17).await;
     fake.state().device = Device { is_mounted: false, ..HELD };
     assert_eq!(fake.actions_within(1).await, [Action::Disconnect, Action::Resume]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_whose_disk_keeps_failing_backs_off_and_asks_to_be_replaced() {
+    let (fake, _agent) =
+        start(STANDBY, Device { connection: Connection::StandAlone, disk: Disk::Failed, ..STANDING_BY });
+    assert_eq!(fake.actions_within(1).await, [Action::Detach, Action::Attach { reset: false }, Action::Detach]);
+    assert_eq!(fake.health.borrow().unfit_until, None);
+
+    assert_eq!(fake.actions_within(400).await.len(), 2 * 4, "it waits for 2, 8, 32 and 128 s");
+    let health = fake.health.borrow().clone();
+    assert!(health.error.unwrap().contains("I/O errors") && health.unfit_until.unwrap() > Instant::now());
 }
 
 #[tokio::test(start_paused = true)]

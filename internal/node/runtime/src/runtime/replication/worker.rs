@@ -7,7 +7,7 @@ use jaco_replication::{Agent, Health, Resource, Status, Storage};
 use jaco_state::{Transaction, View, commit};
 use jaco_types::{Actor, ReplicatedVolume, ReplicationPhase, Stored, UserError};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::CopyStatus;
 use crate::error::ReplicationError;
@@ -188,7 +188,8 @@ impl Worker {
         while let Some(record) = self.record() {
             let available = self.files().with_storage(|storage| storage.probe()).await;
             let has_copy = self.with_status(|status| status.report.exists);
-            let is_able = available.is_ok_and(|bytes| has_copy || bytes >= record.size);
+            let is_fit = self.with_status(|status| status.health.unfit_until).is_none_or(|at| at <= Instant::now());
+            let is_able = is_fit && available.is_ok_and(|bytes| has_copy || bytes >= record.size);
             let is_settled = is_able || has_failed;
             has_failed = !is_able;
             if is_settled && record.candidates.contains(&node) != is_able {
