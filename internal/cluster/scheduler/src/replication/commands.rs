@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    CopyContent, Deployment, Node, NodeId, NodeOperationKind, NodeStatus, PairState, ReplicaDesired, ReplicatedVolume,
-    ReplicationPhase, Stored, UserError, VolumeCopy,
+    CopyContent, Deployment, Node, NodeId, NodeOperation, NodeOperationKind, NodeStatus, PairState, ReplicaDesired,
+    ReplicatedVolume, ReplicationPhase, Stored, UserError, VolumeCopy,
 };
 
 use super::group::Group;
@@ -182,7 +182,9 @@ pub(crate) fn check_node_operation(view: &View, node: NodeId, kind: NodeOperatio
             return Err(ReplicationError::NoReplacement { name, host });
         }
     }
-    let ends_failover = view.count::<Node>() == MIN_VOTERS && is_responsive(view, node);
+    let is_leaving = |other: &&NodeOperation| other.node != node && other.kind == NodeOperationKind::Remove;
+    let staying = view.count::<Node>().saturating_sub(view.list().filter(is_leaving).count());
+    let ends_failover = staying == MIN_VOTERS && is_responsive(view, node);
     let replicated = view.list::<ReplicatedVolume>().find(|record| record.holds_data());
     if let Some(record) = replicated.filter(|_| kind == NodeOperationKind::Remove && ends_failover) {
         return Err(ReplicationError::TooFewLeft { name: record.name(), host: node_name(view, node) });
@@ -204,9 +206,9 @@ pub(crate) fn follows_standby(view: &View, cluster: &Cluster<'_>, replica: &Repl
 }
 
 /// Whether a node is still the primary or the standby of a volume, or has the only other copy until its successor is in
-/// sync. A node that does not respond is not kept for that outdated copy.
+/// sync. A node that is down is not kept for that outdated copy.
 pub(crate) fn occupied(view: &View, node: NodeId) -> bool {
-    let is_former = |record: &ReplicatedVolume| record.former_standby == Some(node) && is_responsive(view, node);
+    let is_former = |record: &ReplicatedVolume| record.former_standby == Some(node) && !view.is_lost(node);
     view.list::<ReplicatedVolume>().any(|record| record.holds_data() && (record.has_role(node) || is_former(record)))
 }
 

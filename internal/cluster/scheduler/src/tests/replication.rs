@@ -157,6 +157,7 @@ fn a_drain_needs_a_standby_in_sync_and_a_removal_waits_for_its_replacement() {
     assert!(replication::occupied(&world.view(), node_id("a")));
     set_pair(&world, VOLUME, pair("b", "c", PairState::Syncing(AttachmentId(1))));
     assert!(replication::occupied(&world.view(), node_id("a")));
+    assert_rejected(request_operation(&world, "d", NodeOperationKind::Remove), "two nodes lose their quorum");
     set_pair(&world, VOLUME, in_sync("b", "c"));
     assert!(!replication::occupied(&world.view(), node_id("a")));
 }
