@@ -46,6 +46,11 @@ impl Files {
             return Err(io::Error::other(format!("{} already has data; move it away", self.directory.display())));
         }
         let temporary = self.directory.with_added_extension("new");
+        // Only an interrupted creation is known to have left nothing of value in the logical volume.
+        let existing = self.logical_volume(Path::new(DATA)).filter(|device| device.exists());
+        if let Some(device) = existing.filter(|_| !temporary.join(DATA).is_symlink()) {
+            return Err(io::Error::other(format!("{} may have data; rename it with `lvrename`", device.display())));
+        }
         if_present(fs::remove_dir_all(&temporary))?;
         create_directory(&temporary, 0o700)?;
         let (data, metadata, content) = (temporary.join(DATA), temporary.join(METADATA), temporary.join("content"));
@@ -136,14 +141,19 @@ impl Files {
         self.drbdmeta(path, &["create-md"]).await
     }
 
+    /// Returns the device that a new file would link to.
+    fn logical_volume(&self, path: &Path) -> Option<PathBuf> {
+        // The volume's own name may be too long for LVM. The rest of the copy's name is unique with the minor.
+        let copy = self.directory.file_name().unwrap_or_default().to_string_lossy();
+        let unique = Vec::from_iter(copy.rsplit('.').take(2)).join("-");
+        let name = format!("jaco-{unique}-{}-{}", self.minor, path.file_stem().unwrap_or_default().display());
+        Some(lvm::device(self.volume_group.as_ref()?, &name))
+    }
+
     /// Creates or extends a file. The link comes before its logical volume, so that a crash leaks none.
     async fn allocate(&self, path: &Path, size: u64) -> io::Result<()> {
-        if let Some(group) = self.volume_group.as_ref().filter(|_| !path.is_symlink() && !path.exists()) {
-            // The volume's own name may be too long for LVM. The rest of the copy's name is unique with the minor.
-            let copy = self.directory.file_name().unwrap_or_default().to_string_lossy();
-            let unique = Vec::from_iter(copy.rsplit('.').take(2)).join("-");
-            let name = format!("jaco-{unique}-{}-{}", self.minor, path.file_stem().unwrap_or_default().display());
-            symlink(lvm::device(group, &name), path)?;
+        if let Some(device) = self.logical_volume(path).filter(|_| !path.is_symlink() && !path.exists()) {
+            symlink(device, path)?;
         }
         match path.read_link() {
             Ok(device) => lvm::allocate(&device, size).await,
@@ -217,6 +227,12 @@ mod tests {
         fs::create_dir(&files.directory).unwrap();
         symlink(storage.path().join("device"), files.directory.join(DATA)).unwrap();
         assert!(files.create().await.unwrap_err().to_string().contains("already has data"));
+
+        // An absolute path replaces `/dev`.
+        fs::remove_dir_all(&files.directory).unwrap();
+        let files = Files { volume_group: Some(storage.path().display().to_string()), ..files };
+        fs::write(files.logical_volume(Path::new(DATA)).unwrap(), "").unwrap();
+        assert!(files.create().await.unwrap_err().to_string().contains("lvrename"));
         assert!(!storage.path().join("db.new").exists());
     }
 
