@@ -9,7 +9,7 @@ use jaco_controlplane::{
     HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, trusted_ca_fingerprints,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
-use jaco_replication::{MAX_STALL, StallMeter};
+use jaco_replication::HangDetector;
 use jaco_runtime::LeaseHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ pub(crate) struct NodeReporter {
     config: Config,
     host: HostSampler,
     syncs: SyncMeter,
-    stalls: StallMeter,
+    hangs: HangDetector,
     credential: Arc<LiveCredential>,
     authorities: Arc<LiveAuthorities>,
     /// The public addresses, and when they were listed.
@@ -50,7 +50,7 @@ impl NodeReporter {
             config,
             host,
             syncs: SyncMeter::default(),
-            stalls: StallMeter::default(),
+            hangs: HangDetector::default(),
             credential,
             authorities,
             addresses: Mutex::default(),
@@ -82,13 +82,9 @@ impl SessionSource for NodeReporter {
         let (cpu, memory) =
             self.host.sample().inspect(|(cpu, memory)| self.meter.record_utilization(cpu.max(*memory))).unzip();
         let log = self.replicated_store.status().log;
-        let sync = self.syncs.sample(&log).max(self.stalls.sample());
-        let disk_full = log.disk_full;
-        NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full }
-    }
-
-    fn is_disk_hung(&self) -> bool {
-        self.stalls.sample() >= MAX_STALL
+        let sync = self.syncs.sample(&log);
+        let (disk_full, disk_hung) = (log.disk_full, self.hangs.is_disk_hung());
+        NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full, disk_hung }
     }
 
     fn demand(&self) -> Option<jaco_proto::v1::Demand> {

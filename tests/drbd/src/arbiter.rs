@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use jaco_consensus::{Options, ReplicatedStore};
-use jaco_replication::MAX_STALL;
 use jaco_state::{Store, Transaction, commit, write_snapshot};
 use jaco_testkit::{cluster_meta, ready_node};
-use jaco_types::{DISK_STALLED_DETAIL, MeshPeer, NodeId, NodeState, NodeStatus, Pair, ReplicatedVolume, VolumeCopy};
+use jaco_types::{DISK_HUNG_DETAIL, MeshPeer, NodeId, NodeState, NodeStatus, Pair, ReplicatedVolume, VolumeCopy};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -20,10 +19,8 @@ use crate::wire::{ARBITER, Request, VOLUME};
 
 pub(crate) const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 const VOLUME_SIZE: u64 = 256 << 20;
-// The same as the leader's.
+/// The same as the leader's.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
-const STALLED_AFTER: Duration = Duration::from_secs(5);
-const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Arbiter {
     store: ReplicatedStore,
@@ -32,8 +29,8 @@ pub(crate) struct Arbiter {
 
 #[derive(Default)]
 struct Contacts {
-    /// The time of each node's latest heartbeat, and the stall that it reported.
-    last_seen: BTreeMap<NodeId, (Instant, Duration)>,
+    last_seen: BTreeMap<NodeId, Instant>,
+    is_disk_hung: BTreeMap<NodeId, bool>,
     /// The nodes that have no quorum.
     cut_off: BTreeSet<NodeId>,
 }
@@ -70,11 +67,10 @@ impl Arbiter {
     async fn respond(self: Arc<Self>, stream: TcpStream) -> anyhow::Result<()> {
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
         stream.read_line(&mut line).await?;
-        let Request { node, stall, checks, puts } = serde_json::from_str(&line)?;
+        let Request { node, is_disk_hung, checks, puts } = serde_json::from_str(&line)?;
         anyhow::ensure!(!self.contacts().cut_off.contains(&node));
-        if stall < MAX_STALL {
-            self.contacts().last_seen.insert(node, (Instant::now(), stall));
-        }
+        self.contacts().last_seen.insert(node, Instant::now());
+        self.contacts().is_disk_hung.insert(node, is_disk_hung);
         let mut transaction = Transaction::new("machine");
         for (key, version) in checks {
             transaction.check_version::<ReplicatedVolume>(key, version);
@@ -89,14 +85,10 @@ impl Arbiter {
 
     async fn update_statuses(&self) -> anyhow::Result<()> {
         for status in Vec::from_iter(self.store.view().list::<NodeStatus>().cloned()) {
-            let last_seen = self.contacts().last_seen.get(&status.id).copied();
-            let state = match last_seen.map_or(DOWN_AFTER, |(at, _)| at.elapsed()) {
-                silence if silence >= DOWN_AFTER => NodeState::Down,
-                silence if silence >= UNREACHABLE_AFTER => NodeState::Unreachable,
-                _ => NodeState::Ready,
-            };
-            let is_stalled = last_seen.is_some_and(|(_, stall)| stall >= STALLED_AFTER);
-            let details = BTreeMap::from_iter(is_stalled.then(|| (DISK_STALLED_DETAIL.to_owned(), String::new())));
+            let is_silent = self.contacts().last_seen.get(&status.id).is_none_or(|at| at.elapsed() > UNREACHABLE_AFTER);
+            let is_hung = self.contacts().is_disk_hung.get(&status.id) == Some(&true);
+            let state = if is_silent || is_hung { NodeState::Unreachable } else { NodeState::Ready };
+            let details = BTreeMap::from_iter(is_hung.then(|| (DISK_HUNG_DETAIL.to_owned(), String::new())));
             if (state, &details) != (status.state, &status.details) {
                 self.write(|transaction| transaction.put(NodeStatus { state, details, ..status })).await?;
             }

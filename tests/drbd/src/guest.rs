@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, bail};
-use jaco_replication::{Agent, Containers, Drbd, Resource, StallMeter, Storage, Workload, helper};
+use jaco_replication::{Agent, Containers, Drbd, HangDetector, Resource, Storage, Workload, helper};
 use jaco_state::{
     BoxFuture, Check, Commit, MemoryStore, ProposeError, Store, SystemClock, Transaction, View, Write, read_snapshot,
 };
@@ -27,7 +27,7 @@ pub(crate) async fn run(node: NodeId, database: &str) -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).with_target(false).with_max_level(tracing::Level::DEBUG).init();
     fs::create_dir_all(CGROUP)?;
     let local = MemoryStore::new(Arc::new(SystemClock::default()));
-    let store = Arc::new(AsStore(RemoteStore { node, local, stalls: StallMeter::default() }));
+    let store = Arc::new(AsStore(RemoteStore { node, local, hangs: HangDetector::default() }));
     let view = store.linearizable_view().await?;
     let resource = Resource::new(&view, view.get::<ReplicatedVolume>(VOLUME).context("there is no volume")?, node);
     // The helper runs in this process, so that one signal stops or kills both.
@@ -71,13 +71,13 @@ pub(crate) async fn run(node: NodeId, database: &str) -> anyhow::Result<()> {
 struct RemoteStore {
     node: NodeId,
     local: MemoryStore,
-    stalls: StallMeter,
+    hangs: HangDetector,
 }
 
 impl RemoteStore {
     async fn call(&self, transaction: &Transaction) -> anyhow::Result<bool> {
         let mut request =
-            Request { node: self.node, stall: self.stalls.sample(), checks: Vec::new(), puts: Vec::new() };
+            Request { node: self.node, is_disk_hung: self.hangs.is_disk_hung(), checks: Vec::new(), puts: Vec::new() };
         for check in &transaction.checks {
             let Check::Version { key, version, .. } = check else { bail!("cannot forward {check}") };
             request.checks.push((key.clone(), *version));

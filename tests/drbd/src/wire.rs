@@ -1,8 +1,6 @@
 //! Defines how a machine reaches the store: one request per TCP connection, as a line of JSON. The response is one byte
 //! that says whether the checks held, followed by a snapshot.
 
-use std::time::Duration;
-
 use jaco_types::{NodeId, ReplicatedVolume};
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +11,7 @@ pub(crate) const VOLUME: &str = "0";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) node: NodeId,
-    /// For how long the disk of the copy has been stalled.
-    pub(crate) stall: Duration,
+    pub(crate) is_disk_hung: bool,
     /// The version checks of a transaction. Both lists are empty for a read.
     pub(crate) checks: Vec<(String, u64)>,
     pub(crate) puts: Vec<ReplicatedVolume>,

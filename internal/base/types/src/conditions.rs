@@ -17,8 +17,10 @@ pub const ENGINE_DETAIL: &str = "docker";
 pub const ISOLATION_DETAIL: &str = "isolation";
 /// Node status detail: no disk space is left for the Raft log.
 pub const DISK_FULL_DETAIL: &str = "disk_full";
-/// Node status detail: I/O on the Raft log or on a copy of a replicated volume is hanging.
+/// Node status detail: a write to the Raft log is hanging.
 pub const DISK_STALLED_DETAIL: &str = "disk_stalled";
+/// Node status detail: the disk of a replicated volume completes no I/O. The node counts as unresponsive meanwhile.
+pub const DISK_HUNG_DETAIL: &str = "disk_hung";
 /// Node status detail: a disk is almost out of space or inodes.
 pub const DISK_PRESSURE_DETAIL: &str = "disk_pressure";
 /// Node status detail: Docker's firewall chains are missing.
@@ -80,7 +82,7 @@ impl NodeStatus {
         NodeConditions {
             can_run,
             can_start: can_run
-                && has_none(&[DISK_FULL_DETAIL, DISK_STALLED_DETAIL, DISK_PRESSURE_DETAIL])
+                && has_none(&[DISK_FULL_DETAIL, DISK_STALLED_DETAIL, DISK_HUNG_DETAIL, DISK_PRESSURE_DETAIL])
                 && has_none(&[ISOLATION_DETAIL, ENGINE_FIREWALL_DETAIL, FORWARD_DROPS_DETAIL]),
             is_reachable: has_none(&[MESH_DETAIL, MESH_ISOLATED_DETAIL, PACKET_LOSS_DETAIL, FORWARDING_DETAIL]),
         }
@@ -103,14 +105,9 @@ impl NodeStatus {
         conditions.can_serve() && conditions.can_start && !self.is_evicted()
     }
 
-    /// Whether the node may be unable to write its Raft log, and therefore to learn about new replicas.
+    /// Whether the node cannot write its Raft log, and therefore cannot learn about new replicas.
     pub fn is_log_blocked(&self) -> bool {
         [DISK_FULL_DETAIL, DISK_STALLED_DETAIL].iter().any(|key| self.details.contains_key(*key))
-    }
-
-    /// Whether the node went down while its disk was stalled. Its kernel may still respond on the network.
-    pub fn is_hung(&self) -> bool {
-        self.state == NodeState::Down && self.details.contains_key(DISK_STALLED_DETAIL)
     }
 
     /// Whether the node is down or evicted, so that its replicas may have replacements on other nodes.

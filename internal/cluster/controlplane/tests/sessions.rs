@@ -268,22 +268,21 @@ async fn a_leader_with_a_slow_disk_hands_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_with_a_hung_disk_is_down_with_that_cause_until_the_disk_responds() {
+async fn a_leader_with_a_hung_disk_hands_over_and_is_down_until_the_disk_responds() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     let hung = lab.leader().unwrap();
     let status = |lab: &Lab| lab.store(hung % 3 + 1).view().get::<NodeStatus>(&NodeId(hung).to_string()).cloned();
-    lab.set_sync(hung, 10 * SECOND);
-    tokio::time::sleep(60 * SECOND).await;
-    assert!(status(&lab).is_some_and(|status| status.is_log_blocked() && !status.is_hung()), "a slow disk works");
-
     lab.set_disk_hung(hung, true);
-    lab.until("it is down", |lab| status(lab).unwrap().is_hung()).await;
-    tokio::time::sleep(60 * SECOND).await;
-    assert!(status(&lab).unwrap().is_hung());
+    tokio::time::sleep(20 * SECOND).await;
+    for _ in 0..60 {
+        let status = status(&lab).unwrap();
+        assert!(status.state == NodeState::Down && status.details.contains_key("disk_hung"), "{status:?}");
+        tokio::time::sleep(SECOND).await;
+    }
+    assert_eq!(lab.lease_left(hung), Duration::ZERO);
 
     lab.set_disk_hung(hung, false);
-    lab.set_sync(hung, Duration::ZERO);
     lab.until("it is back", |lab| status(lab).is_some_and(|own| !own.is_unresponsive() && own.is_healthy())).await;
     lab.shutdown().await;
 }

@@ -1,7 +1,7 @@
 //! Derives the [`Advice`] for a node from the cluster state. Performs no I/O.
 
 use jaco_state::View;
-use jaco_types::{NodeId, NodeOperation, NodeStatus, Pair, PairRequest, ReplicatedVolume};
+use jaco_types::{DISK_HUNG_DETAIL, NodeId, NodeOperation, NodeStatus, Pair, PairRequest, ReplicatedVolume};
 
 use crate::protocol::Advice;
 
@@ -25,7 +25,8 @@ pub(crate) fn advice(view: &View, record: &ReplicatedVolume, node: NodeId, canno
         // A removed node has no status.
         is_peer_down: status(peer).is_none_or(NodeStatus::is_unresponsive),
         should_hand_over: (is_requested || cannot_serve) && record.holds_data() && can_receive(peer),
-        should_take_over: status(peer).is_some_and(|peer| peer.is_being_evicted() || peer.is_hung())
+        should_take_over: status(peer)
+            .is_some_and(|peer| peer.is_being_evicted() || peer.details.contains_key(DISK_HUNG_DETAIL))
             && record.holds_data()
             && can_receive(node),
         replacement,

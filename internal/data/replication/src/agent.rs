@@ -157,6 +157,7 @@ impl Agent {
         // The local view may be stale, which is enough to find that there is nothing to do. An idle volume therefore
         // causes no Raft traffic.
         let Some(cached) = self.decide(self.store.view(), memory).await? else { return Ok(None) };
+        memory.disk_failure.take_if(|_| cached.record.pair.primary.node == self.node);
         let is_suspended = matches!(cached.local.copy, LocalCopy::Attached(device) if device.is_suspended);
         memory.suspended_since = is_suspended.then(|| memory.suspended_since.unwrap_or_else(Instant::now));
         if !self.is_due(cached.step, memory) {

@@ -16,7 +16,7 @@ mod protocol;
 mod storage;
 
 pub use agent::{Agent, Health};
-pub use drbd::{Drbd, MAX_STALL, StallMeter};
+pub use drbd::{Drbd, HangDetector};
 pub use driver::{Containers, Driver, Resource};
 pub use local::{Action, Connection, Device, Disk, Local, LocalCopy, Workload};
 pub use protocol::{Advice, Status, Step, action_without_quorum, next_step};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL, DISK_STALLED_DETAIL, Deployment, EVICTED_DETAIL, Hostname,
+    BackupSettings, DISK_FULL_DETAIL, DISK_HUNG_DETAIL, DISK_PRESSURE_DETAIL, Deployment, EVICTED_DETAIL, Hostname,
     ISOLATION_DETAIL, MESH_ISOLATED_DETAIL, MESH_PEERS_DETAIL, Node, NodeMark, NodeOperation, NodeState, NodeStatus,
     PORTS_DETAIL, ReplicaDesired, VolumeCopy, parse_unavailable_ports, size_text,
 };
@@ -53,8 +53,8 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         };
         let advice = format!("start the server, or check `journalctl -u jaco` on it; {if_lost}");
         // Mention earlier disk trouble as a likely cause, because a daemon exits when its data directory becomes
-        // read-only, and stops its heartbeats when a disk hangs.
-        let cause = [DISK_STALLED_DETAIL, DISK_PRESSURE_DETAIL].into_iter().find_map(|key| status.details.get(key));
+        // read-only, and a node with a hung disk counts as down.
+        let cause = [DISK_HUNG_DETAIL, DISK_PRESSURE_DETAIL].into_iter().find_map(|key| status.details.get(key));
         let cause = cause.map(|cause| format!("; before that, {cause}"));
         let what = format!("{host} is down{}", cause.unwrap_or_default());
         Problem {

@@ -32,6 +32,7 @@ fn reports(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, NodeReport> {
         utilization: None,
         syncs: Default::default(),
         disk_full: false,
+        disk_hung: false,
         public_addresses: Default::default(),
         authorities: known.iter().map(|known| (*known).to_owned()).collect(),
         demand: None,

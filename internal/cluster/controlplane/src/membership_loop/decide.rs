@@ -103,7 +103,7 @@ pub(super) fn healthier_leader(
     reports: &BTreeMap<NodeId, NodeReport>,
     local_node: NodeId,
 ) -> Option<NodeId> {
-    let slow = reports.get(&local_node).is_some_and(|report| is_slow(&report.syncs));
+    let slow = reports.get(&local_node).is_some_and(|report| is_slow(&report.syncs) || report.disk_hung);
     if !slow && !status.log.disk_full {
         return None;
     }
@@ -113,8 +113,9 @@ pub(super) fn healthier_leader(
         let is_responsive = member.since_response.is_some_and(|elapsed| elapsed < Duration::from_secs(1));
         is_responsive
             && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
-            && report
-                .is_some_and(|report| !report.disk_full && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC_THRESHOLD))
+            && report.is_some_and(|report| {
+                !report.disk_full && !report.disk_hung && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC_THRESHOLD)
+            })
     });
     candidates.max_by_key(|member| member.matched).map(|member| member.node_id)
 }

@@ -61,6 +61,7 @@ fn report(syncs_ms: &[u64]) -> NodeReport {
         utilization: None,
         syncs: syncs_ms.iter().map(|ms| Duration::from_millis(*ms)).collect::<VecDeque<_>>(),
         disk_full: false,
+        disk_hung: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,

@@ -66,6 +66,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         fsync_us: 1_500,
         acked: 299,
         disk_full: true,
+        disk_hung: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,

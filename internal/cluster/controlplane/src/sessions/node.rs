@@ -77,11 +77,12 @@ pub struct NodeSample {
     pub cpu: Option<f64>,
     /// Memory utilization, reported at the same interval.
     pub memory: Option<f64>,
-    /// Duration of the last log sync, even if unfinished, or of a longer stall of a replicated volume's disk. Zero if
-    /// there was neither since the previous heartbeat.
+    /// Duration of the last log sync, even if unfinished. Zero if there was none since the previous heartbeat.
     pub sync: Duration,
     /// Whether the disk that holds the log is full.
     pub disk_full: bool,
+    /// Whether the disk of a replicated volume completes no I/O.
+    pub disk_hung: bool,
 }
 
 /// Provides the data that a session reports.
@@ -90,11 +91,6 @@ pub trait SessionSource: Send + Sync + 'static {
     fn identity(&self) -> SessionIdentity;
     /// Returns the node's measurements. Called for each heartbeat, and must not block.
     fn sample(&self) -> NodeSample;
-    /// Whether the node must send no heartbeats, because the disk of a replicated volume hangs. It may be unable to store
-    /// cluster state changes, so an eviction would not keep clients away from it. Must not block.
-    fn is_disk_hung(&self) -> bool {
-        false
-    }
     /// Returns the node's request and container metrics, if any. Must not block.
     fn demand(&self) -> Option<v1::Demand> {
         None
@@ -197,7 +193,7 @@ impl SessionClient {
             // node, which names the leader, and the leader reports the removal.
             let fallback_peer =
                 || (started_at.duration_since(since) > UNREACHABLE_TIMEOUT).then(|| self.next_peer(attempt)).flatten();
-            let target = leader_hint.take().or(leader).or_else(fallback_peer).filter(|_| !self.source.is_disk_hung());
+            let target = leader_hint.take().or(leader).or_else(fallback_peer);
             attempt = attempt.wrapping_add(1);
             let end = match target {
                 Some((node, address)) => {
@@ -336,10 +332,6 @@ impl SessionClient {
     }
 
     fn send(&self, open: &mut OpenSession, lease: Option<Lease>) -> Option<SessionEnd> {
-        if self.source.is_disk_hung() {
-            tracing::error!("the disk of a replicated volume hangs; this node sends no heartbeats until it responds");
-            return Some(SessionEnd::Failed("the disk hangs".to_owned()));
-        }
         let sample = self.source.sample();
         let applied_index = self.store.view().index();
         open.sequence += 1;
@@ -357,6 +349,7 @@ impl SessionClient {
             fsync_us: u64::try_from(sample.sync.as_micros()).unwrap_or(u64::MAX),
             acked: open.acked,
             disk_full: sample.disk_full,
+            disk_hung: sample.disk_hung,
             demand: self.source.demand(),
             authorities: self.source.authorities(),
             public_addresses: self.source.public_addresses().into_iter().map(u32::from).collect(),

@@ -2,7 +2,7 @@
 //! Performs no I/O.
 //!
 //! The report contains the node's addresses, names, allowed bind mounts and version, and shows whether its clock is
-//! skewed or its disk is full or stalled.
+//! skewed or its disk is full, stalled or hung.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use jaco_proto::v1;
 use jaco_scheduler::Sessions;
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, Amounts, CPUS, ClusterMeta, DISK_STALLED_DETAIL, MAX_ALLOWED_BINDS, MEMORY, Node, NodeStatus, PublicName,
+    Actor, Amounts, CPUS, ClusterMeta, DISK_HUNG_DETAIL, DISK_STALLED_DETAIL, MAX_ALLOWED_BINDS, MEMORY, Node,
+    NodeStatus, PublicName,
 };
 
 use super::MAX_CLOCK_SKEW;
@@ -24,7 +25,9 @@ pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
 /// Message of the disk-full condition.
 const DISK_FULL_MESSAGE: &str = "the data directory's disk has no space left for the Raft log; free up disk space";
-const DISK_STALLED_MESSAGE: &str = "a write to the disk is hanging; check `dmesg` for disk failures";
+const DISK_STALLED_MESSAGE: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
+const DISK_HUNG_MESSAGE: &str =
+    "the disk of a replicated volume has stopped responding; check `dmesg` for disk failures";
 /// A disk counts as stalled once a write takes this long, and until several consecutive heartbeats report fast writes.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 const RECOVERY_THRESHOLD: Duration = Duration::from_secs(1);
@@ -63,6 +66,7 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
             (CLOCK_SKEW_CONDITION, clock_skew_change(known, report.clock_offset_ms)),
             (DISK_FULL_CONDITION, ConditionChange::set_if(report.disk_full, DISK_FULL_MESSAGE)),
             (DISK_STALLED_DETAIL, ConditionChange::set_if(is_stalled, DISK_STALLED_MESSAGE)),
+            (DISK_HUNG_DETAIL, ConditionChange::set_if(report.disk_hung, DISK_HUNG_MESSAGE)),
         ];
         for (condition, change) in changes {
             match change {

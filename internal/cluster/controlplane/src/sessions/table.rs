@@ -118,6 +118,8 @@ pub struct NodeReport {
     pub syncs: VecDeque<Duration>,
     /// Whether the disk that holds the node's log was full.
     pub disk_full: bool,
+    /// Whether the disk of a replicated volume completed no I/O.
+    pub disk_hung: bool,
     /// The node's request and container metrics.
     pub demand: Option<v1::Demand>,
     /// Fingerprints of the CAs that the node trusts, starting with the issuer of its certificate.
@@ -290,7 +292,11 @@ impl SessionTable {
         let report = NodeReport {
             hello: session.hello.clone(),
             // A node that has never received a response counts as unresponsive since the start of the term.
-            last_seen: if receives_responses { now } else { last_seen.unwrap_or(state.observing_since) },
+            last_seen: if receives_responses && !heartbeat.disk_hung {
+                now
+            } else {
+                last_seen.unwrap_or(state.observing_since)
+            },
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
             lease_lapsed: heartbeat.lease_lapsed,
@@ -298,6 +304,7 @@ impl SessionTable {
             utilization: sample.or(utilization),
             syncs,
             disk_full: heartbeat.disk_full,
+            disk_hung: heartbeat.disk_hung,
             demand: heartbeat.demand.clone(),
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
             public_addresses: heartbeat
@@ -308,6 +315,10 @@ impl SessionTable {
                 .collect(),
         };
         state.reports.insert(session.node, report);
+        // The node may be unable to store an eviction, so it must go down, and fail its health check for lack of a quorum.
+        if heartbeat.disk_hung {
+            return Ok(());
+        }
         let node = session.node;
         let sequence = heartbeat.sequence;
         let responses = session.responses.clone();

@@ -260,6 +260,7 @@ fn report(clock_offset_ms: i64) -> NodeReport {
         utilization: None,
         syncs: VecDeque::new(),
         disk_full: false,
+        disk_hung: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,

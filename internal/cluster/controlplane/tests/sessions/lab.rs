@@ -115,11 +115,12 @@ impl SessionSource for FakeDaemon {
 
     fn sample(&self) -> NodeSample {
         let sync = Duration::from_millis(self.sync_ms.load(Ordering::Relaxed));
-        NodeSample { reconciled: true, sync, ..NodeSample::default() }
-    }
-
-    fn is_disk_hung(&self) -> bool {
-        self.is_disk_hung.load(Ordering::Relaxed)
+        NodeSample {
+            reconciled: true,
+            sync,
+            disk_hung: self.is_disk_hung.load(Ordering::Relaxed),
+            ..NodeSample::default()
+        }
     }
 }
 

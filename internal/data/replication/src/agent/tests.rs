@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use jaco_state::{BoxFuture, Commit, ProposeError};
 use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_store, ready_node};
 use jaco_types::{
-    AttachmentId, CopyContent, DISK_STALLED_DETAIL, ENGINE_DETAIL, EVICTED_DETAIL, NodeState, NodeStatus, PairMember,
-    PairRequest, PairState, VolumeCopy,
+    AttachmentId, CopyContent, DISK_HUNG_DETAIL, DISK_STALLED_DETAIL, ENGINE_DETAIL, EVICTED_DETAIL, NodeState,
+    NodeStatus, PairMember, PairRequest, PairState, VolumeCopy,
 };
 use tokio::task::JoinSet;
 
@@ -251,14 +251,15 @@ async fn the_standby_takes_over_from_an_evicted_primary_unless_it_is_faulty_itse
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_standby_takes_over_from_a_connected_primary_that_went_down_with_a_stalled_disk() {
+async fn the_standby_takes_over_from_a_connected_primary_whose_disk_hangs_unless_its_own_does() {
     let (fake, _agent) = start(STANDBY, STANDING_BY);
-    fake.set_state(PRIMARY, NodeState::Unreachable, &[DISK_STALLED_DETAIL]);
-    assert_eq!(fake.actions_within(60).await, [], "a busy primary has slow writes, and misses heartbeats");
-    fake.set_state(PRIMARY, NodeState::Down, &[]);
-    assert_eq!(fake.actions_within(60).await, [], "only its daemon has stopped");
-
     fake.set_state(PRIMARY, NodeState::Down, &[DISK_STALLED_DETAIL]);
+    assert_eq!(fake.actions_within(60).await, [], "a busy primary has slow writes, and misses heartbeats");
+    fake.set_state(PRIMARY, NodeState::Ready, &[DISK_HUNG_DETAIL]);
+    fake.set_state(STANDBY, NodeState::Ready, &[DISK_HUNG_DETAIL]);
+    assert_eq!(fake.actions_within(60).await, []);
+
+    fake.set_state(STANDBY, NodeState::Ready, &[]);
     assert_eq!(fake.actions_within(1).await, [Action::Disconnect, Action::Promote, Action::Mount, Action::Start]);
 }
 

@@ -51,15 +51,24 @@ pub(super) fn progress(text: &str, minor: u32) -> Option<(&str, u64)> {
     Some((field("cs:")?, field("oos:")?.parse::<u64>().ok()? * 1024))
 }
 
-/// Returns the minor of each device that waits for its own disk, with a count that grows whenever that disk completes I/O.
-pub(super) fn waiting_for_disk(text: &str) -> impl Iterator<Item = (u32, u64)> {
+/// The counters of a device that has unfinished requests for its own disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct DiskWait {
+    /// Grows whenever that disk completes I/O.
+    completed: u64,
+    /// Whether the connected peer has unfinished requests too. Local ones may wait for their slots in the activity log.
+    pub(super) is_peer_pending: bool,
+}
+
+/// Returns the devices that wait for their own disk, by minor.
+pub(super) fn disk_waits(text: &str) -> impl Iterator<Item = (u32, DiskWait)> {
     text.lines().zip(text.lines().skip(1)).filter_map(|(states, counters)| {
         let (minor, states) = states.trim_start().split_once(": cs:")?;
         let count = |name: &str| counters.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok());
-        // A request also counts as local while it waits for an activity log slot that an unconfirmed write occupies.
-        let waits_for_peer = parse_connection(states.split(' ').next()?)? == Connection::Connected && count("pe:")? > 0;
+        let is_peer_pending =
+            parse_connection(states.split(' ').next()?)? == Connection::Connected && count("pe:")? > 0;
         let completed = count("dw:")? + count("dr:")? + count("al:")? + count("bm:")?;
-        (count("lo:")? > 0 && !waits_for_peer).then_some((minor.parse().ok()?, completed))
+        (count("lo:")? > 0).then_some((minor.parse().ok()?, DiskWait { completed, is_peer_pending }))
     })
 }
 

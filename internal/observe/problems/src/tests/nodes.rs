@@ -202,11 +202,11 @@ fn a_disk_without_inodes_is_full() {
 }
 
 #[test]
-fn a_stalled_disk_is_named_as_the_cause_of_a_down_node() {
+fn a_hung_disk_is_named_as_the_cause_of_a_down_node() {
     let scene = Scene::new();
-    scene.set_detail("c", jaco_types::DISK_STALLED_DETAIL, "a write to the disk is hanging");
+    scene.set_detail("c", jaco_types::DISK_HUNG_DETAIL, "the disk has stopped responding");
     scene.set_state("c", NodeState::Down);
-    assert_eq!(scene.all()[0].what, "c is down; before that, a write to the disk is hanging");
+    assert_eq!(scene.all()[0].what, "c is down; before that, the disk has stopped responding");
 }
 
 #[test]
