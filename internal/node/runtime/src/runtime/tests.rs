@@ -22,6 +22,7 @@ mod probes;
 mod pulls;
 mod replaced;
 mod replicas;
+mod replication;
 mod reports;
 mod requests;
 mod restored_node;

@@ -1,5 +1,6 @@
 //! Runs the agent of one replicated volume, and the work around it that is not part of the protocol.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ use crate::runtime::Shared;
 
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A retry that runs for this long has probably got past the error. It may copy data for hours, and `jaco apply --wait`
+/// gives up on an error that lasts.
+const ERROR_LIFETIME: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a node checks whether it can store a copy. It must fail twice in a row, because the mesh may not be up yet
 /// after a boot, and a standby that is no candidate is replaced.
@@ -123,7 +127,15 @@ impl Worker {
     async fn follow_record(&self) {
         let mut retry_delay = RETRY_DELAY;
         while let Some(record) = self.record() {
-            let error = self.pass(record).await.err().map(|error| error.message);
+            let mut pass = pin!(self.pass(record));
+            let result = match timeout(ERROR_LIFETIME, &mut pass).await {
+                Ok(result) => result,
+                Err(_elapsed) => {
+                    self.with_status(|status| status.error = None);
+                    pass.await
+                }
+            };
+            let error = result.err().map(|error| error.message);
             if error.is_some() && self.with_status(|status| status.error != error) {
                 tracing::warn!(volume = self.volume, error, "cannot set up the replicated volume");
             }
