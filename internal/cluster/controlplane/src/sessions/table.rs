@@ -289,14 +289,16 @@ impl SessionTable {
             .cpu
             .zip(heartbeat.memory)
             .map(|(cpu, memory)| (clamp_utilization(cpu), clamp_utilization(memory), now));
+        let last_seen = match (heartbeat.disk_hung, receives_responses) {
+            // Otherwise each election would bring the node back for a few seconds.
+            (true, _) => last_seen.unwrap_or_default(),
+            (false, true) => now,
+            // A node that has never received a response counts as unresponsive since the start of the term.
+            (false, false) => last_seen.unwrap_or(state.observing_since),
+        };
         let report = NodeReport {
             hello: session.hello.clone(),
-            // A node that has never received a response counts as unresponsive since the start of the term.
-            last_seen: if receives_responses && !heartbeat.disk_hung {
-                now
-            } else {
-                last_seen.unwrap_or(state.observing_since)
-            },
+            last_seen,
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
             lease_lapsed: heartbeat.lease_lapsed,

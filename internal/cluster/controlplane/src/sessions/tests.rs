@@ -181,6 +181,20 @@ async fn a_node_that_receives_no_responses_gets_no_lease_and_is_unresponsive() {
 }
 
 #[tokio::test]
+async fn a_new_leader_does_not_count_a_node_with_a_hung_disk_as_responsive() {
+    let (table, _store, clock) = table();
+    clock.advance(Duration::from_secs(60));
+    table.tick();
+    let mut wire = Wire::open(&table);
+    wire.send(Request::Hello(hello())).await;
+    wire.received();
+    wire.send(Request::Heartbeat(v1::Heartbeat { sequence: 1, disk_hung: true, ..Default::default() })).await;
+    assert_eq!(wire.received(), None);
+    assert!(table.state().pending.is_empty());
+    assert!(!table.tick().unwrap().1.unresponsive_for.contains_key(&OTHER));
+}
+
+#[tokio::test]
 async fn a_paused_leader_does_not_count_its_pause_against_nodes() {
     let (table, _store, clock) = table();
     let mut wire = Wire::open(&table);
