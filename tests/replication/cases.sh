@@ -6,7 +6,7 @@
 turn_replication_on() {
     set_volumes 'copies: 2, size: 8000g' 'copies: 2, size: 128m, sync: true'
     exits 7 'cannot replicate volume notes/pgdata*available' apply
-    prints '' states
+    soon prints '' states
     set_volumes 'copies: 2, size: 256m' 'copies: 2, size: 128m, sync: true'
     measure 'turning replication on' apply
     is_whole
@@ -73,6 +73,23 @@ a_reboot_switches_over() {
     old=$(primary pgdata)
     measure 'node reboot' on "$(standby pgdata)" jaco node reboot "$old" --yes
     is_whole
+    prints "$old" standby pgdata
+}
+
+fail_over_from_hung_disks() {
+    local successor
+    successor=$(standby pgdata)
+    hang_disks "$1"
+    soon prints "$successor" primary pgdata
+    soon says "$1 is down; before that, the disk of a replicated volume has stopped responding" jaco status
+}
+
+# Only on whole nodes. The node's kernel, its containers and its DRBD connection stay alive.
+a_primary_with_a_hung_disk_is_replaced_and_returns() {
+    local old
+    old=$(primary pgdata)
+    soon jaco floating-ip move "${floating_ip:?}" "$old" >/dev/null
+    lose "$old" fail_over_from_hung_disks release_disks 'hung disk of the primary and holder'
     prints "$old" standby pgdata
 }
 

@@ -40,6 +40,7 @@ start_nodes() {
     for host in host{1,2,3}; do
         cp --sparse=always "$work/disk" "$work/$host.disk"
         truncate --size 2G "$work/$host.lvm"
+        mkfifo "$work/$host.monitor"
         ip tuntap add "$host" mode tap
         ip link set "$host" master lan up
         start_emulator "$host"
@@ -55,12 +56,14 @@ start_nodes() {
 # the guest's memory barriers.
 start_emulator() {
     local options='root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet panic=-1 mitigations=off net.ifnames=0'
-    qemu-system-x86_64 -m 1536 -smp 1,maxcpus=2 -cpu qemu64,+rdrand -display none \
+    # As in the images of large clouds, a request to the disk never times out.
+    options+=' nvme_core.io_timeout=4294967295'
+    qemu-system-x86_64 -m 1536 -smp 1,maxcpus=2 -cpu qemu64,+rdrand -display none -monitor stdio \
         -chardev "file,id=log,path=$work/$1.log,append=on" -serial chardev:log \
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0${1#host}" \
         -drive "file=$work/$1.disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,serial=disk,drive=disk \
         -drive "file=$work/$1.lvm,format=raw,if=none,id=lvm,cache=unsafe" -device virtio-blk-pci,drive=lvm,write-cache=off \
-        -kernel "$("$here/../kernel/fetch")/vmlinuz" -append "$options systemd.hostname=$1" </dev/null &
+        -kernel "$("$here/../kernel/fetch")/vmlinuz" -append "$options systemd.hostname=$1" <>"$work/$1.monitor" >/dev/null &
     emulators[$1]=$!
     disown
 }
@@ -75,6 +78,9 @@ power_off() {
 power_on() { start_emulator "$1"; }
 isolate() { ip link set "$1" nomaster; }
 reconnect() { ip link set "$1" master lan; }
+throttle_disks() { printf "block_set_io_throttle %s $2 0 0 0 0 0\n" disk lvm >"$work/$1.monitor"; }
+hang_disks() { throttle_disks "$1" 1; }
+release_disks() { throttle_disks "$1" 0; }
 kill_daemon() { on "$1" systemctl kill --kill-whom main --signal KILL jaco; }
 
 print_node() {
