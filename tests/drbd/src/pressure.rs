@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use tokio::time::sleep;
 
 use crate::bed::Bed;
+use crate::faults::Fault;
 use crate::machine::Machine;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -67,6 +68,13 @@ pub(crate) async fn run(bed: &mut Bed, duration: Duration) -> anyhow::Result<()>
         println!("  minute {minutes}: {rows} rows; {}; never disconnected: {is_unchanged}", machines.join("; "));
         ensure!(rows > 0, "the database has stopped acknowledging rows");
     }
+    // Dirty pages cannot be freed while I/O is suspended, and the agent needs memory to end that. The default limits
+    // must leave it enough.
+    for machine in &bed.machines {
+        machine.shell("sysctl -q vm.dirty_ratio=20 vm.dirty_background_ratio=10").await?;
+    }
+    // The roles must stay, because the standby has no memory left for a database.
+    Fault::LinkDown.run(bed).await?;
     for machine in &bed.machines {
         machine.shell("rm /hog/file; ! dmesg | grep -A 30 'blocked for more than'").await?;
     }
