@@ -96,8 +96,8 @@ pub(super) fn is_slow(syncs: &VecDeque<Duration>) -> bool {
     syncs.iter().filter(|sync| **sync > SLOW_SYNC_THRESHOLD).count() >= MIN_SLOW_SYNCS
 }
 
-/// Returns a better leader if this node's disk is slow or full: a responsive voter that is nearly caught up and whose
-/// disk is neither slow nor full.
+/// Returns a better leader if this node's disk is slow, full or hung: a responsive voter that is nearly caught up and
+/// whose disk is none of these.
 pub(super) fn healthier_leader(
     status: &Status,
     reports: &BTreeMap<NodeId, NodeReport>,
