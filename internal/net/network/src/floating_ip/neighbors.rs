@@ -11,6 +11,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 pub(super) type Mac = [u8; 6];
 
+/// As in RFC 5227. A probe can be lost, and Linux ignores IPv6 probes for a moment after an address is added, because it
+/// joins the address's multicast group asynchronously.
+const PROBES: u32 = 3;
+
 const ETHER_TYPE_ARP: u16 = 0x0806;
 /// The fixed start of an ARP request: Ethernet, IPv4, their address lengths, and the operation.
 const ARP_REQUEST: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 1];
@@ -64,14 +68,27 @@ impl Neighbors {
     /// Asks who has the address, without changing any cache's entry for it. Returns the first response that `is_other`
     /// accepts.
     pub(super) fn probe(&self, timeout: Duration, is_other: impl Fn(&Mac) -> bool) -> io::Result<Option<Mac>> {
+        for _ in 0..PROBES {
+            self.send_probe()?;
+            if let Some(mac) = self.receive_owner(timeout / PROBES, &is_other)? {
+                return Ok(Some(mac));
+            }
+        }
+        Ok(None)
+    }
+
+    fn send_probe(&self) -> io::Result<()> {
         match self.address {
-            IpAddr::V4(address) => self.send_arp(Ipv4Addr::UNSPECIFIED, address)?,
+            IpAddr::V4(address) => self.send_arp(Ipv4Addr::UNSPECIFIED, address),
             IpAddr::V6(address) => {
                 let [.., high, low] = address.segments();
                 let solicited_node = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | high, low);
-                self.send_icmp([SOLICITATION, 0, SOURCE_MAC_OPTION], address, solicited_node)?;
+                self.send_icmp([SOLICITATION, 0, SOURCE_MAC_OPTION], address, solicited_node)
             }
         }
+    }
+
+    fn receive_owner(&self, timeout: Duration, is_other: impl Fn(&Mac) -> bool) -> io::Result<Option<Mac>> {
         let deadline = Instant::now() + timeout;
         let mut packet = [0; 128];
         // A timeout that rounds to zero would mean no timeout.

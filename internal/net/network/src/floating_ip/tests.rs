@@ -48,6 +48,23 @@ fn an_assigned_address_responds_to_probes_and_its_announcement_replaces_a_cached
 }
 
 #[test]
+fn the_owner_is_found_although_the_first_probe_is_lost() {
+    let Some([holder, other]) = hosts("the_owner_is_found_although_the_first_probe_is_lost") else { return };
+    holder.shell(
+        "nft 'table netdev t { chain c {
+            type filter hook ingress device eth0 priority 0
+            arp daddr ip 192.0.2.100 numgen inc mod 2 0 drop
+            icmpv6 type nd-neighbor-solicit ip6 daddr ff02::1:ff00:100 numgen inc mod 2 0 drop
+         }; }'",
+    );
+    for address in ["192.0.2.100", "2001:db8::100"].map(|text| text.parse().unwrap()) {
+        holder.inside(|| find(address).assign(LONG)).unwrap();
+        let owner = other.inside(|| find(address).find_other_owner(LONG / 6).unwrap());
+        assert_eq!(owner.as_deref(), Some(MAC), "{address}");
+    }
+}
+
+#[test]
 fn an_address_that_is_not_renewed_expires() {
     let Some([holder, _other]) = hosts("an_address_that_is_not_renewed_expires") else { return };
     for address in ["192.0.2.100", "2001:db8::100"] {
