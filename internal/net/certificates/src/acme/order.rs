@@ -33,11 +33,12 @@ impl AccountSession<'_> {
     ) -> Result<WebCertificate, OrderError> {
         let https = Https::new(&settings.ca_root, &job.issuer.proxies).await?;
         let mut tries = 0;
+        let mut may_replace = true;
         loop {
             tries += 1;
             let try_future = Box::pin(async {
                 let account = AccountSession::open(job, settings, directory, &https).await?;
-                let result = account.complete_order(tries > 1).await;
+                let result = account.complete_order(&mut may_replace).await;
                 if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
                     account.delete_account().await?;
                 }
@@ -55,9 +56,9 @@ impl AccountSession<'_> {
         }
     }
 
-    async fn complete_order(&self, is_retry: bool) -> Result<WebCertificate, OrderError> {
+    async fn complete_order(&self, may_replace: &mut bool) -> Result<WebCertificate, OrderError> {
         let Some((order, key)) = self.resume_order().await? else {
-            let (order, key) = self.new_order(is_retry).await?;
+            let (order, key) = self.new_order(may_replace).await?;
             return self.advance(order, key).await;
         };
         match self.advance(order, key).await {
@@ -107,7 +108,7 @@ impl AccountSession<'_> {
         }
     }
 
-    async fn new_order(&self, is_retry: bool) -> Result<(Order, SecretText), OrderError> {
+    async fn new_order(&self, may_replace: &mut bool) -> Result<(Order, SecretText), OrderError> {
         let job = self.job;
         let name = self.account_name.as_str();
         let view = job.issuer.store.view();
@@ -123,7 +124,7 @@ impl AccountSession<'_> {
             );
             return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
         }
-        let order = self.send_order(&record, is_retry).await?;
+        let order = self.send_order(&record, may_replace).await?;
         let key = WebCertificate::new_key().map_err(KeyError::Certificate)?;
         job.edit(|Edit { record, transaction, view, keyring }| {
             let key = keyring.encrypt_text::<ManagedCertificate>(job.domain.as_str(), &key)?;
@@ -140,23 +141,27 @@ impl AccountSession<'_> {
         Ok((order, key))
     }
 
-    async fn send_order(&self, record: &ManagedCertificate, is_retry: bool) -> Result<Order, Failure> {
+    async fn send_order(&self, record: &ManagedCertificate, may_replace: &mut bool) -> Result<Order, Failure> {
         let names = [Identifier::Dns(record.domain.to_string())];
         let base_order = || match self.settings.profile.as_str() {
             "" => NewOrder::new(&names),
             profile => NewOrder::new(&names).profile(profile),
         };
         // An order that names the certificate it replaces is exempt from the CA's rate limits. If the CA rejects it, it
-        // is resent without `replaces`. A retry also omits `replaces`: a CA that does not know the certificate may
-        // respond with 500, which looks like an outage.
+        // is resent without `replaces`. After any other error, the next try omits it: a CA that does not know the
+        // certificate may respond with 500, which looks like an outage.
         let is_from_this_ca = record.source.as_ref() == Some(&self.job.params.source);
         if is_from_this_ca
-            && !is_retry
+            && *may_replace
             && let Some(id) = record.issued.as_ref().and_then(renewal_id)
         {
             match self.account.new_order(&base_order().replaces(id)).await.map_err(Failure::from) {
+                Ok(order) => return Ok(order),
                 Err(failure) if failure.is_rejection() => {}
-                result => return result,
+                Err(failure) => {
+                    *may_replace = false;
+                    return Err(failure);
+                }
             }
         }
         self.account.new_order(&base_order()).await.map_err(|error| match Failure::from(error) {

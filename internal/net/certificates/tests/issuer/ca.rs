@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jaco_identity::{HelloReader, SessionTickets, SystemWallClock, WallClock, WebAcceptor};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
@@ -136,6 +137,8 @@ pub(crate) struct CaRequest<'a> {
     pub(crate) path: &'a str,
     /// The number of this request for this path, starting at 1.
     pub(crate) number: usize,
+    /// The signed JSON, or null if the request has none.
+    pub(crate) payload: Value,
 }
 
 /// A CA for what Pebble cannot simulate: CAA records, rate limits, and orders that never complete. It verifies no
@@ -158,15 +161,16 @@ impl ScriptedCa {
         let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
         let paths: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = Arc::clone(&paths);
-        let respond_to = move |request_line: &str| {
+        let respond_to = move |request_line: &str, payload: Value| {
             let Some(path) = request_line.strip_prefix("POST ").and_then(|rest| rest.split(' ').next()) else {
                 let [nonce, account, order] = ["nonce", "account", "order"].map(|path| format!("{base}/{path}"));
-                let body = json!({"newNonce": nonce, "newAccount": account, "newOrder": order});
+                let body = json!({"newNonce": nonce, "newAccount": account, "newOrder": order, "renewalInfo": base});
                 return CaResponse { status: 200, fields: String::new(), body };
             };
             let mut seen = seen.lock().unwrap();
             seen.push(path.to_owned());
-            script(&CaRequest { base: &base, path, number: seen.iter().filter(|other| *other == path).count() })
+            let number = seen.iter().filter(|other| *other == path).count();
+            script(&CaRequest { base: &base, path, number, payload })
         };
         let serve = async move {
             let mut bytes = vec![0; 4096];
@@ -176,7 +180,8 @@ impl ScriptedCa {
                 let mut stream = BufReader::new(acceptor.accept(hello, stream).await.unwrap());
                 let mut request_line = String::new();
                 stream.read_line(&mut request_line).await.unwrap();
-                let CaResponse { status, fields, body } = respond_to(&request_line);
+                let payload = read_payload(&mut stream).await;
+                let CaResponse { status, fields, body } = respond_to(&request_line, payload);
                 let body = body.to_string();
                 let head = format!("HTTP/1.1 {status} \r\nReplay-Nonce: n\r\n{fields}Content-Length: {}", body.len());
                 stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
@@ -195,4 +200,19 @@ impl ScriptedCa {
     pub(crate) fn requests(&self) -> Vec<String> {
         self.paths.lock().unwrap().clone()
     }
+}
+
+/// Reads the rest of a request after its first line, and decodes the payload of its JWS.
+async fn read_payload(stream: &mut (impl AsyncBufRead + Unpin)) -> Value {
+    let mut body = Vec::new();
+    let mut lines = stream.lines();
+    while let Some(header) = lines.next_line().await.unwrap().filter(|line| !line.is_empty()) {
+        if let Some(length) = header.to_lowercase().strip_prefix("content-length: ") {
+            body.resize(length.parse().unwrap(), 0);
+        }
+    }
+    stream.read_exact(&mut body).await.unwrap();
+    let jws: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let payload = BASE64_URL_SAFE_NO_PAD.decode(jws["payload"].as_str().unwrap_or_default()).unwrap();
+    serde_json::from_slice(&payload).unwrap_or_default()
 }

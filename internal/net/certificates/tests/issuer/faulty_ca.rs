@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use jaco_certificates::Change;
-use jaco_state::Store;
-use jaco_types::{AcmeAccount, FailureClass, ManagedCertificate, RouteTls::Auto};
+use jaco_state::{Store, Transaction};
+use jaco_types::RouteTls::{self, Auto};
+use jaco_types::{AcmeAccount, CertificateSource, FailureClass, ManagedCertificate};
 use serde_json::json;
 
 use crate::ca::{CaRequest, CaResponse, ScriptedCa};
@@ -128,4 +129,33 @@ async fn a_resumed_order_continues_when_the_ca_has_just_validated_or_finalized_i
         assert_eq!(request.last().unwrap(), "/chain", "{request:?}");
         assert_eq!(request.iter().filter(|path| *path == "/order").count(), 1);
     }
+}
+
+#[tokio::test]
+async fn a_renewal_names_the_old_certificate_until_an_order_with_it_fails() {
+    let mut leader = Leader::new();
+    let (sender, replacing) = std::sync::mpsc::channel();
+    let script = move |request: &CaRequest<'_>| match (request.path, request.number) {
+        ("/account", 2..) => new_account(request),
+        ("/order", _) => {
+            sender.send(request.payload["replaces"].is_string()).unwrap();
+            CaResponse::problem("serverInternal", "")
+        }
+        _ => CaResponse::problem("serverInternal", ""),
+    };
+    let ca = ScriptedCa::start(&leader, script).await;
+    leader.lead(&ca.directory, |_| {}).await;
+    leader.change(Change::Authority { domains: vec![domain("example")], replace: false }).await.unwrap();
+    leader.route(NAME, RouteTls::Internal);
+    let record = leader.record_with(NAME, |record| record.issued.is_some().then(|| record.clone())).await;
+    leader.stop().await;
+
+    let source = Some(CertificateSource::Acme { directory: ca.directory.clone() });
+    let issued = record.issued.clone().unwrap();
+    leader.store.commit(Transaction::new("local").put(ManagedCertificate { source, ..record }).clone()).unwrap();
+    leader.route(NAME, Auto);
+    leader.clock.set_wall(issued.not_before_ms + issued.lifetime_ms() * 9 / 10);
+    leader.lead(&ca.directory, |_| {}).await;
+    after_failures(&leader, 1).await;
+    assert_eq!(Vec::from_iter(replacing.try_iter()), [true, false]);
 }

@@ -106,7 +106,7 @@ impl Leader {
 
     /// Starts an issuer with no state other than the store, like that of a new leader.
     pub(crate) async fn lead(&mut self, ca: &str, change: impl FnOnce(&mut Issuer)) {
-        std::mem::take(&mut self.supervisor).stop(&[ISSUER], Duration::from_secs(5)).await;
+        self.stop().await;
         let mut issuer = Issuer {
             store: self.store.clone(),
             encryption: self.sealing.clone(),
@@ -126,6 +126,10 @@ impl Leader {
         change(&mut issuer);
         issuer.spawn(&self.supervisor, TICK);
         self.passes().await;
+    }
+
+    pub(crate) async fn stop(&mut self) {
+        std::mem::take(&mut self.supervisor).stop(&[ISSUER], Duration::from_secs(5)).await;
     }
 
     pub(crate) fn dns(&self) -> jaco_failover::Dns {
