@@ -13,6 +13,14 @@ pub fn footer(has_succeeded: bool, seconds: u64, revision: &str) -> String {
     format!("\n{FOOTER} {} {seconds} s {revision}\n", if has_succeeded { "ok" } else { "FAILED" })
 }
 
+/// Returns the lines of a log, except for the output of each test binary that passed, which would bury a failure.
+pub fn without_passed_binaries(log: &str) -> Vec<&str> {
+    let lines = Vec::from_iter(log.lines().filter(|line| !line.is_empty()));
+    let has_passed = |binary: &&[&str]| binary.last().is_some_and(|line| line.starts_with("test result: ok"));
+    let binaries = lines.chunk_by(|line, next| libtest_summary(line).is_none() && !next.starts_with("running "));
+    binaries.filter(|binary| !has_passed(binary)).flatten().copied().collect()
+}
+
 /// The result of a step.
 #[derive(Debug, Default)]
 pub struct Outcome {

@@ -1,6 +1,6 @@
 //! Prints plans and results.
 
-use jaco_runner::outcome::Outcome;
+use jaco_runner::outcome::{Outcome, without_passed_binaries};
 use jaco_runner::plan::{Plan, Step};
 
 use crate::executor::{Executor, format_duration};
@@ -30,8 +30,8 @@ pub(crate) fn print_results(executor: &Executor, steps: &[Step]) -> bool {
         if !outcome.errors.is_empty() {
             println!("\n== The end of {}:", executor.log_path(step).display());
             let log = executor.log(step);
-            let earlier = log.lines().count().saturating_sub(MAX_LOG_LINES);
-            log.lines().skip(earlier).for_each(|line| println!("{line:.600}"));
+            let lines = without_passed_binaries(&log);
+            lines.iter().skip(lines.len().saturating_sub(MAX_LOG_LINES)).for_each(|line| println!("{line:.600}"));
         }
     }
     println!();

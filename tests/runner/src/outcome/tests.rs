@@ -34,3 +34,12 @@ fn passed_tests_are_not_enough() {
     assert_eq!(Outcome::of(&log, &[], None).errors, ["it did not finish"]);
     assert_eq!(Outcome::of(&(log + &footer(false, 1, "abc")), &[], None).errors, ["its command failed"]);
 }
+
+#[test]
+fn the_output_of_binaries_that_passed_is_left_out() {
+    let passed = "running 1 test\nnoise\ntest result: ok. 1 passed; 0 failed;\n";
+    let failed = "running 1 test\npanicked\ntest result: FAILED. 0 passed; 1 failed;\n";
+    let crashed = "running 2 tests\nSIGSEGV\n";
+    let log = [passed, failed, "\n", passed, crashed, passed].concat();
+    assert_eq!(without_passed_binaries(&log), Vec::from_iter(failed.lines().chain(crashed.lines())));
+}
