@@ -65,8 +65,7 @@ struct Memory {
     status: Option<Status>,
     suspended_since: Option<Instant>,
     failure: Option<Failure>,
-    /// When the standby's disk last failed, and for how long it then stays detached.
-    disk_failure: Option<(Instant, Duration)>,
+    disk_failure: Option<DiskFailure>,
     /// Whether the standby has taken over since the mount began to fail.
     has_handed_over: bool,
 }
@@ -84,6 +83,14 @@ struct Failure {
     action: Action,
     backoff: Duration,
     retry_at: Instant,
+}
+
+/// The latest failure of the standby's disk.
+#[derive(Clone, Copy)]
+struct DiskFailure {
+    at: Instant,
+    /// How long the disk stays detached.
+    backoff: Duration,
 }
 
 /// The inputs of one pass, and the step that follows from them.
@@ -184,9 +191,9 @@ impl Agent {
 
     /// A disk that fails only some writes can be attached again, so no action fails that would back off.
     fn record_disk_failure(&self, memory: &mut Memory) {
-        let recent = memory.disk_failure.filter(|(at, _)| at.elapsed() < DISK_FAILURE_PERIOD);
-        let backoff = recent.map_or(MIN_BACKOFF, |(_, backoff)| MAX_REATTACH_BACKOFF.min(backoff * 4));
-        memory.disk_failure = Some((Instant::now(), backoff));
+        let recent = memory.disk_failure.filter(|failure| failure.at.elapsed() < DISK_FAILURE_PERIOD);
+        let backoff = recent.map_or(MIN_BACKOFF, |failure| MAX_REATTACH_BACKOFF.min(failure.backoff * 4));
+        memory.disk_failure = Some(DiskFailure { at: Instant::now(), backoff });
         self.set_health(|health| {
             let text = "the disk has returned I/O errors; it is faulty, or has larger sectors than the primary's";
             health.error.get_or_insert_with(|| text.to_owned());
@@ -238,7 +245,7 @@ impl Agent {
                 false
             }
             Step::Act(Action::Attach { .. })
-                if memory.disk_failure.is_some_and(|(at, backoff)| at.elapsed() < backoff) =>
+                if memory.disk_failure.is_some_and(|failure| failure.at.elapsed() < failure.backoff) =>
             {
                 false
             }

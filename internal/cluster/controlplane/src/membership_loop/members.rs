@@ -1,7 +1,7 @@
 //! Reconciles Raft membership with the node records, one step at a time.
 //!
 //! Also raises the cluster's feature level (the version of its stored formats), and transfers leadership when this
-//! node's disk is slow or full.
+//! node's disk is slow, hung or full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -158,7 +158,7 @@ impl LoopBody for MembershipPass {
             let local_node = self.session_table.local_node();
             if let Some(to) = decide::healthier_leader(&status, &self.session_table.reports(), local_node) {
                 let full = status.log.disk_full;
-                tracing::warn!(%to, full, "transferring leadership because this node's disk is slow or full");
+                tracing::warn!(%to, full, "transferring leadership because this node's disk is slow, hung or full");
                 let step = MembershipStep::TransferLeadership(to);
                 return self.apply_step(&view, &status, step).await;
             }
