@@ -37,8 +37,9 @@ getting_started() {
     readme_transcript
 }
 
-# Masks what varies between runs: container IDs, numbers (also in node names), and column widths.
-mask_varying() { sed -E 's/\b[0-9a-f]{12}\b/ID/g; s/[0-9]+/N/g; s/ +/ /g; s/ $//'; }
+# Masks what varies between runs: container IDs, numbers (also in node names), and column widths. A replica without a
+# health check has a time in LAST_HEALTH_AT only if its node has inspected it since it became ready.
+mask_varying() { sed -E 's/\b[0-9a-f]{12}\b/ID/g; s/[0-9-]{10}T[0-9:]{8}Z/-/; s/[0-9]+/N/g; s/ +/ /g; s/ $//'; }
 
 # Every output line of the transcript must appear in the real output, in the same order. `…` marks omitted lines.
 readme_transcript() {
