@@ -182,9 +182,10 @@ pub(crate) fn check_node_operation(view: &View, node: NodeId, kind: NodeOperatio
             return Err(ReplicationError::NoReplacement { name, host });
         }
     }
-    let is_leaving = |other: &&NodeOperation| other.node != node && other.kind == NodeOperationKind::Remove;
-    let staying = view.count::<Node>().saturating_sub(view.list().filter(is_leaving).count());
-    let ends_failover = staying == MIN_VOTERS && is_responsive(view, node);
+    let removals = view.list::<NodeOperation>().filter(|other| other.kind == NodeOperationKind::Remove);
+    let leaving = removals.filter(|other| other.node != node && !other.timed_out).count();
+    let ends_failover =
+        (MIN_VOTERS..=MIN_VOTERS + leaving).contains(&view.count::<Node>()) && is_responsive(view, node);
     let replicated = view.list::<ReplicatedVolume>().find(|record| record.holds_data());
     if let Some(record) = replicated.filter(|_| kind == NodeOperationKind::Remove && ends_failover) {
         return Err(ReplicationError::TooFewLeft { name: record.name(), host: node_name(view, node) });

@@ -163,6 +163,23 @@ fn a_drain_needs_a_standby_in_sync_and_a_removal_waits_for_its_replacement() {
 }
 
 #[test]
+fn only_removals_that_can_proceed_count_against_the_last_three_nodes() {
+    let world = running(replicated(db()));
+    set_pair(&world, VOLUME, in_sync("a", "b"));
+    let check = |timed_out| {
+        let kind = NodeOperationKind::Remove;
+        let intent = intent::request_node_operation(&world.view(), &host("b"), kind, true, 1, "local").unwrap();
+        world.commit(intent).unwrap();
+        let operation = world.view().get::<NodeOperation>(&node_id("b").to_string()).unwrap().clone();
+        world.commit(Transaction::new("local").put(NodeOperation { timed_out, ..operation }).clone()).unwrap();
+        replication::check_node_operation(&world.view(), node_id("c"), kind).is_ok()
+    };
+    assert_eq!([check(false), check(true)], [false, false]);
+    world.add_node("d");
+    assert_eq!([check(false), check(true)], [false, true]);
+}
+
+#[test]
 fn an_apply_that_cannot_keep_two_copies_changes_nothing() {
     let world = World::current(&NODES);
     let index = world.view().index();
