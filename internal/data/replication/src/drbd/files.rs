@@ -47,11 +47,14 @@ impl Files {
         }
         let temporary = self.directory.with_added_extension("new");
         // Only an interrupted creation is known to have left nothing of value in the logical volume.
-        let existing = self.logical_volume(Path::new(DATA)).filter(|device| device.exists());
-        if let Some(device) = existing.filter(|_| !temporary.join(DATA).is_symlink()) {
-            return Err(io::Error::other(format!("{} may have data; rename it with `lvrename`", device.display())));
+        match self.logical_volume(Path::new(DATA)).filter(|device| device.exists()) {
+            Some(_) if temporary.join(DATA).is_symlink() => {}
+            Some(device) => {
+                let text = format!("{} may have data; rename it with `lvrename`", device.display());
+                return Err(io::Error::other(text));
+            }
+            None => _ = if_present(fs::remove_dir_all(&temporary))?,
         }
-        if_present(fs::remove_dir_all(&temporary))?;
         create_directory(&temporary, 0o700)?;
         let (data, metadata, content) = (temporary.join(DATA), temporary.join(METADATA), temporary.join("content"));
         fs::create_dir_all(content.join(DATA_DIRECTORY))?;
@@ -154,6 +157,7 @@ impl Files {
     async fn allocate(&self, path: &Path, size: u64) -> io::Result<()> {
         if let Some(device) = self.logical_volume(path).filter(|_| !path.is_symlink() && !path.exists()) {
             symlink(device, path)?;
+            path.parent().map_or(Ok(()), sync_directory)?;
         }
         match path.read_link() {
             Ok(device) => lvm::allocate(&device, size).await,
@@ -203,6 +207,8 @@ fn text(path: &Path) -> io::Result<&str> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     #[test]
@@ -234,6 +240,15 @@ mod tests {
         fs::write(files.logical_volume(Path::new(DATA)).unwrap(), "").unwrap();
         assert!(files.create().await.unwrap_err().to_string().contains("lvrename"));
         assert!(!storage.path().join("db.new").exists());
+
+        // Each retry of an interrupted creation fails here, because the device is no logical volume.
+        let link = storage.path().join("db.new").join(DATA);
+        fs::create_dir(link.parent().unwrap()).unwrap();
+        symlink(files.logical_volume(Path::new(DATA)).unwrap(), &link).unwrap();
+        let original = storage.path().join("original");
+        fs::hard_link(&link, &original).unwrap();
+        assert!(!files.create().await.unwrap_err().to_string().contains("lvrename"));
+        assert_eq!(original.symlink_metadata().unwrap().nlink(), 2, "a crash could have found the link missing");
     }
 
     #[test]
