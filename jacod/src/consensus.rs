@@ -130,6 +130,8 @@ impl Consensus for ClusterConsensus {
                 .sessions
                 .reports()
                 .iter()
+                // A node whose disk has hung since before this term has no time.
+                .filter(|(_, report)| !report.last_seen.is_zero())
                 .map(|(id, report)| (*id, last_seen(report.last_seen)))
                 .collect(),
         }
