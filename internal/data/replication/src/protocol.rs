@@ -56,6 +56,8 @@ use crate::local::{Action, Connection, Device, Disk, Local, LocalCopy, Workload}
 pub struct Advice {
     /// Whether the leader has lost contact with the node that has the other copy.
     pub is_peer_down: bool,
+    /// Whether that node reports that its disk hangs. Its kernel then stays connected.
+    pub is_peer_hung: bool,
     /// Whether the primary should stop its containers and let the standby take over.
     pub should_hand_over: bool,
     /// Whether the standby should take over even from a connected primary, because that node cannot serve.
@@ -165,8 +167,9 @@ fn is_known_up_to_date(device: Device) -> bool {
 /// The primary's device is promoted, and its disk works.
 fn serve(pair: Pair, device: Device, workload: Workload, advice: Advice) -> Step {
     let is_connected = device.connection == Connection::Connected;
-    // In these two cases, DRBD continues without a suspension.
-    let has_lost_standby = device.peer_disk == Disk::Failed || (advice.is_peer_down && !is_connected);
+    // In these cases, DRBD continues or waits without a suspension.
+    let has_lost_standby =
+        device.peer_disk == Disk::Failed || advice.is_peer_hung || (advice.is_peer_down && !is_connected);
     if device.is_suspended || advice.replacement.is_some() || (has_lost_standby && pair.state != PairState::Alone) {
         return match device.connection {
             Connection::StandAlone => Step::Commit(alone(pair, advice), device.is_suspended.then_some(Action::Resume)),

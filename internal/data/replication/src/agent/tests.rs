@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use jaco_state::{BoxFuture, Commit, ProposeError};
 use jaco_testkit::{AsStore, StoreWrapper, TestStore, cluster_store, ready_node};
 use jaco_types::{
-    AttachmentId, CopyContent, DISK_HUNG_DETAIL, DISK_STALLED_DETAIL, ENGINE_DETAIL, EVICTED_DETAIL, NodeState,
-    NodeStatus, PairMember, PairRequest, PairState, VolumeCopy,
+    AttachmentId, CopyContent, DISK_HUNG_DETAIL, DISK_PRESSURE_DETAIL, DISK_STALLED_DETAIL, ENGINE_DETAIL,
+    EVICTED_DETAIL, NodeState, NodeStatus, PairMember, PairRequest, PairState, VolumeCopy,
 };
 use tokio::task::JoinSet;
 
@@ -259,8 +259,20 @@ async fn the_standby_takes_over_from_a_connected_primary_whose_disk_hangs_unless
     fake.set_state(STANDBY, NodeState::Ready, &[DISK_HUNG_DETAIL]);
     assert_eq!(fake.actions_within(60).await, []);
 
-    fake.set_state(STANDBY, NodeState::Ready, &[]);
+    // A node that is almost full is better than none.
+    fake.set_state(STANDBY, NodeState::Ready, &[DISK_PRESSURE_DETAIL]);
     assert_eq!(fake.actions_within(1).await, [Action::Disconnect, Action::Promote, Action::Mount, Action::Start]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_continues_without_a_connected_standby_whose_disk_hangs() {
+    let (fake, _agent) = start(PRIMARY, SERVING);
+    fake.set_state(STANDBY, NodeState::Down, &[DISK_STALLED_DETAIL]);
+    assert_eq!(fake.actions_within(60).await, []);
+
+    fake.set_state(STANDBY, NodeState::Down, &[DISK_HUNG_DETAIL]);
+    assert_eq!(fake.actions_within(1).await, [Action::Disconnect]);
+    assert_eq!((fake.pair().primary.node, fake.pair().state), (PRIMARY, PairState::Alone));
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,14 +12,32 @@ use crate::driver::MINORS;
 
 /// A disk that is merely busy keeps completing requests.
 const DISK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The peer's disk may be the one that hangs. DRBD drops such a peer after 60 s.
+/// The peer's disk may be the one that hangs. Such a peer is dropped earlier.
 const TIMEOUT_WITH_PENDING_PEER: Duration = Duration::from_secs(80);
 
 /// Compares consecutive samples of DRBD's counters. Needs neither root nor the helper, which may hang with the disk.
 #[derive(Debug, Default)]
 pub struct HangDetector {
-    /// For each device that waits for its disk: its counters, and since when they have not changed.
-    waiting: Mutex<BTreeMap<u32, (DiskWait, Instant)>>,
+    /// The devices that wait for their disks, by minor.
+    waiting: Mutex<BTreeMap<u32, Waiting>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Waiting {
+    counters: DiskWait,
+    /// Since when the counters have not changed.
+    since: Instant,
+}
+
+impl Waiting {
+    fn is_hung(self, now: Instant) -> bool {
+        now - self.since >= if self.counters.is_peer_pending { TIMEOUT_WITH_PENDING_PEER } else { DISK_TIMEOUT }
+    }
+
+    /// Only a completed request ends a hang. The takeover that follows one changes what the peer has pending.
+    fn continues(self, counters: DiskWait, now: Instant) -> bool {
+        self.counters == counters || (self.is_hung(now) && self.counters.completed == counters.completed)
+    }
 }
 
 impl HangDetector {
@@ -31,13 +49,12 @@ impl HangDetector {
     fn update(&self, text: &str, now: Instant) -> bool {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let own = status::disk_waits(text).filter(|(minor, _)| MINORS.contains(minor));
-        let current = BTreeMap::from_iter(own.map(|(minor, wait)| {
-            let unchanged = waiting.get(&minor).filter(|(before, _)| *before == wait);
-            (minor, unchanged.copied().unwrap_or((wait, now)))
+        let current = BTreeMap::from_iter(own.map(|(minor, counters)| {
+            let unchanged = waiting.get(&minor).filter(|before| before.continues(counters, now));
+            (minor, unchanged.copied().unwrap_or(Waiting { counters, since: now }))
         }));
         *waiting = current;
-        let timeout = |wait: &DiskWait| if wait.is_peer_pending { TIMEOUT_WITH_PENDING_PEER } else { DISK_TIMEOUT };
-        waiting.values().any(|(wait, since)| now - *since >= timeout(wait))
+        waiting.values().any(|device| device.is_hung(now))
     }
 }
 
@@ -63,6 +80,12 @@ mod tests {
         for next in ["dw:8 dr:8 al:1 bm:0 lo:2 pe:0", "dw:4 dr:9 al:1 bm:0 lo:2 pe:0"] {
             assert_eq!(hung_at("100000: cs:Connected", &[STUCK, STUCK, STUCK, STUCK, next, next]), [20, 30]);
         }
+    }
+
+    #[test]
+    fn a_hang_does_not_end_when_the_peer_stops_waiting() {
+        let samples = [[UNCONFIRMED; 9].as_slice(), &[STUCK; 2]].concat();
+        assert_eq!(hung_at("100000: cs:Connected", &samples), [80, 90, 100]);
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) fn progress(text: &str, minor: u32) -> Option<(&str, u64)> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DiskWait {
     /// Grows whenever that disk completes I/O.
-    completed: u64,
+    pub(super) completed: u64,
     /// Whether the connected peer has unfinished requests too. Local ones may wait for their slots in the activity log.
     pub(super) is_peer_pending: bool,
 }

@@ -54,6 +54,7 @@ impl Model for Faults {
         // Host 0 is always the primary.
         let replace = Event::Decide(0, Advice { replacement: Some(node(1)), ..Advice::default() });
         events.extend(self.replacements.then_some(replace));
+        events.push(Event::Decide(0, Advice { is_peer_hung: true, ..Advice::default() }));
         events.extend([Event::Cut, Event::Connect, Event::Resync]);
         for host in 0..HOSTS {
             let advice = [
