@@ -12,6 +12,7 @@ mod networks;
 mod volumes;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -95,6 +96,10 @@ pub struct State {
     pub helper: Option<HelperFn>,
     /// The input and output of the next helper container that mounts no volume.
     pub freezer: Option<StartedExec>,
+    /// The directory in which each created volume gets a mountpoint. Helper containers can bind mount it.
+    pub volume_root: Option<PathBuf>,
+    /// Runs before each call.
+    pub before_call: Option<CallHook>,
     history: EngineHistory,
     next_id: u64,
 }
@@ -104,6 +109,9 @@ pub type CountersFn = Box<dyn Fn(&str) -> Option<Counters> + Send>;
 
 /// Returns the input and output of a helper container that mounts this volume.
 pub type HelperFn = Box<dyn Fn(&mut Volume) -> StartedExec + Send>;
+
+/// Observes the engine's state between two calls.
+pub type CallHook = Arc<dyn Fn(&State) + Send + Sync>;
 
 /// An in-memory container engine.
 pub struct FakeEngine {
@@ -191,6 +199,9 @@ impl FakeEngine {
     fn respond<T>(&self, work: impl FnOnce(&mut State, u64) -> Result<T, EngineError>) -> Result<T, EngineError> {
         let now = self.clock.now_ms();
         let mut state = self.state();
+        if let Some(hook) = &state.before_call {
+            hook(&state);
+        }
         if state.down {
             return Err(unreachable_error());
         }

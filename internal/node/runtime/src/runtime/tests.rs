@@ -4,6 +4,7 @@
 mod anonymous_data;
 mod cleanup;
 mod commands;
+mod conversions;
 mod copies;
 mod data;
 mod docker;

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use tokio::io::AsyncReadExt;
 
 use super::{FakeEngine, missing, mounts, ready, unsupported};
-use crate::engine::{Call, EngineCommands, EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize};
+use crate::engine::{Call, EngineCommands, EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize, Volume};
 
 impl EngineCommands for FakeEngine {
     /// Supports two commands: `cat` echoes its input, and `exit` exits with its argument as the code. Any other command
@@ -63,7 +63,14 @@ impl EngineCommands for FakeEngine {
         if let Some(freezer) = state.freezer.take_if(|_| volume.is_none()) {
             return Box::pin(async { Ok(freezer) });
         }
-        let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return unsupported() };
+        let root = state.volume_root.as_ref().map(|root| root.display().to_string());
+        let mut root = root.filter(|root| found.is_some_and(|found| mounts(found, root))).map(|mountpoint| Volume {
+            name: String::new(),
+            labels: Default::default(),
+            mountpoint,
+            options: Default::default(),
+        });
+        let Some((helper, volume)) = state.helper.as_ref().zip(volume.or(root.as_mut())) else { return unsupported() };
         let attached = helper(volume);
         Box::pin(async { Ok(attached) })
     }

@@ -18,34 +18,34 @@ impl EngineVolumes for FakeEngine {
 
     fn create_volume(&self, volume: NewVolume) -> Call<'_, ()> {
         ready(self.respond(|state, _| {
-            let NewVolume { name, labels, .. } = volume;
-            state.volumes.entry(name.clone()).or_insert(Volume {
-                name,
-                labels,
-                mountpoint: String::new(),
-                options: Default::default(),
-            });
+            let NewVolume { name, labels, options } = volume;
+            state.next_id += 1;
+            let mountpoint = state.volume_root.as_ref().map(|root| root.join(state.next_id.to_string()));
+            let mountpoint = mountpoint.unwrap_or_default().display().to_string();
+            let options = options.unwrap_or_default();
+            state.volumes.entry(name.clone()).or_insert(Volume { name, labels, mountpoint, options });
             Ok(())
         }))
     }
 
     fn remove_volume(&self, name: &str) -> Call<'_, ()> {
-        let mut state = self.state();
-        // Ignore helper containers, because a real one is removed when it exits.
-        let mut non_helpers =
-            state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
-        if non_helpers.any(|container| mounts(container, name)) {
-            return Box::pin(async { Err(EngineError::Conflict { message: "volume is in use".to_owned() }) });
-        }
-        state.volumes.remove(name);
-        Box::pin(async { Ok(()) })
+        ready(self.respond(|state, _| {
+            // Ignore helper containers, because a real one is removed when it exits.
+            let mut non_helpers =
+                state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
+            if non_helpers.any(|container| mounts(container, name)) {
+                return Err(EngineError::Conflict { message: "volume is in use".to_owned() });
+            }
+            state.volumes.remove(name);
+            Ok(())
+        }))
     }
 
     fn containers_mounting(&self, volume: &str) -> Call<'_, Vec<String>> {
-        let state = self.state();
-        let mounting = state.containers.values().filter(|container| mounts(container, volume));
-        let found = mounting.map(|container| container.id.clone()).collect();
-        Box::pin(async { Ok(found) })
+        ready(self.respond(|state, _| {
+            let mounting = state.containers.values().filter(|container| mounts(container, volume));
+            Ok(mounting.map(|container| container.id.clone()).collect())
+        }))
     }
 
     fn label_values(&self, label: &str) -> Call<'_, BTreeSet<String>> {

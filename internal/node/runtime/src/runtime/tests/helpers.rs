@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
-use jaco_file_copy::helper::{Request, serve};
+use jaco_file_copy::helper::{Operation, Request, serve};
 use tokio::io::{AsyncReadExt, DuplexStream};
 
 use crate::engine::fake::HelperFn;
@@ -33,7 +33,12 @@ pub(super) fn below(root: PathBuf) -> HelperFn {
 /// Serves one request, once its body is complete.
 async fn response(requests: &mut DuplexStream, directory: &Path) -> io::Result<Vec<u8>> {
     let request: Request = serde_json::from_slice(&read_frame(requests).await?)?;
-    let mut frame = serde_json::to_vec(&Request { root: directory.to_owned(), ..request })?;
+    let outside = |path: PathBuf| directory.join(path.strip_prefix(&request.root).unwrap());
+    let operation = match request.operation {
+        Operation::Rename { from, to } => Operation::Rename { from: outside(from), to: outside(to) },
+        operation => operation,
+    };
+    let mut frame = serde_json::to_vec(&Request { root: directory.to_owned(), operation })?;
     let (mut input, mut output) = (Vec::new(), Vec::new());
     loop {
         input.extend(u32::try_from(frame.len()).unwrap().to_be_bytes());
