@@ -142,6 +142,17 @@ the_daemon_is_sandboxed() {
     for host in 1 2; do on $host systemd-analyze security --threshold 30 jaco.service | tail -n 1; done
 }
 
+# Only the replication helper loads DRBD.
+a_cluster_without_replicated_volumes_starts_no_replication_helper() {
+    local host
+    lacks REPLICATED on 1 jaco volume list
+    for host in 1 2 3; do
+        unit_is $host jaco-replication.socket ActiveState active
+        prints_nothing on $host journalctl --quiet --unit jaco-replication.service
+        on $host test ! -e /var/lib/jaco-volumes
+    done
+}
+
 restart_each() {
     local host
     for host in 1 2 3; do

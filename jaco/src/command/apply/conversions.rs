@@ -60,3 +60,19 @@ fn step(volume: &ReplicatedVolume) -> Step {
     let id = format!("volume {}", name(volume));
     Step { id, activity: activity.to_owned(), detail: volume.percent.map(bar), error_detail: None, state }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_has_a_progress_bar() {
+        let shown = |state: &str, percent| {
+            let step = step(&ReplicatedVolume { state: state.into(), percent, ..Default::default() });
+            format!("{} {}", step.activity, step.detail.unwrap_or_default())
+        };
+        assert_eq!(shown("enabling", None), "preparing ");
+        assert_eq!(shown("syncing", Some(100)), "syncing the standby [====================] 100%");
+        assert_eq!(shown("disabling", Some(25)), "copying the data [=====               ] 25%");
+    }
+}

@@ -353,3 +353,15 @@ fn a_volume_that_cannot_be_mounted_can_start_empty() {
     assert_eq!(record(&world).pair.primary.content, CopyContent::New);
     assert!(world.view().list().any(|old: &ReplicatedVolume| old.diverged.len() == 2));
 }
+
+#[test]
+fn a_preview_gets_a_plain_volume_of_its_own() {
+    let world = running(replicated(db()));
+    let (before, mut preview) = (record(&world), DeploymentSpec { name: deployment("shop--pr"), ..replicated(db()) });
+    let notes = crate::previews::confine(&world.view(), &mut preview, None).unwrap();
+    assert!(notes.contains(&"volumes are not replicated".to_owned()), "{notes:?}");
+    apply_with(&world, preview, Support::default()).unwrap();
+    assert_eq!(Vec::from_iter(world.view().list::<ReplicatedVolume>()), [&before]);
+    assert_eq!(world.replicas("shop--pr").len(), 1);
+    assert!(world.view().list::<VolumeCopy>().any(|copy| copy.volume == "jaco_shop--pr_data"));
+}

@@ -334,3 +334,22 @@ async fn the_routes_page_shows_floating_ips_and_dns_records() {
     assert!(!page.contains("<img src=x"), "{page}");
     server.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_deployments_page_shows_the_state_and_free_space_of_a_replicated_volume() {
+    use jaco_types::{NodeId, Pair, ReplicatedVolume, VolumeCopy};
+    let (server, admin) = cluster().await;
+    assert!(!admin.get("/deployments/shop").await.1.contains("Replicated volumes"));
+    let copy = VolumeCopy::new("jaco_shop_db".into(), NodeId(1), "shop".parse().unwrap(), "db".into());
+    let record = ReplicatedVolume::new(0, &copy, 1 << 30, Pair::new(copy.node, ReplicatedVolume::NO_NODE));
+    server.store.write(|transaction| _ = transaction.put(record)).unwrap();
+    let wait = v1::replicated_copy_status::Wait::Serving.into();
+    let status = v1::ReplicatedCopyStatus { wait, free_bytes: Some(700 << 20), ..Default::default() };
+    server.fake.health_data.lock().unwrap().replicated_copies.insert(0, status);
+    let (_, page) = admin.get("/deployments/shop").await;
+    let section = page.split_once("Replicated volumes").unwrap().1;
+    for text in ["shop/db", "node-a", "degraded", "734.0MB"] {
+        assert!(section.contains(text), "no {text:?} in {section}");
+    }
+    server.shutdown().await;
+}

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use jaco_replication::{Action, Connection, Device, Disk, Driver, LocalCopy, Report, Resource, Storage};
 use jaco_state::Transaction;
-use jaco_types::{AttachmentId, Pair, ReplicatedVolume, ReplicationPhase, VolumeCopy};
+use jaco_types::{AttachmentId, Deployment, Mount, Pair, ReplicatedVolume, ReplicationPhase, VolumeCopy};
 use tokio::time::sleep;
 
 use super::*;
@@ -85,7 +85,7 @@ impl Storage for FaultyStorage {
 /// Makes this node the standby of a volume.
 fn standby(phase: ReplicationPhase) -> Fixture {
     let mut fixture = Fixture::with(|options| options.files.storage = Some(Arc::new(FaultyStorage::default())));
-    let copy = VolumeCopy::new("db".into(), OTHER, "shop".parse().unwrap(), "db".into());
+    let copy = VolumeCopy::new("jaco_shop_db".into(), OTHER, "shop".parse().unwrap(), "db".into());
     let record = ReplicatedVolume { phase, ..ReplicatedVolume::new(0, &copy, 1 << 30, Pair::new(OTHER, NODE)) };
     fixture.bench.store.commit(Transaction::new("test").put(record).clone()).unwrap();
     let runtime = Arc::clone(&fixture.runtime);
@@ -117,4 +117,30 @@ async fn a_standby_whose_disk_keeps_failing_stops_being_a_candidate() {
     assert_eq!(record(&fixture).candidates, [NODE].into());
     sleep(Duration::from_secs(130)).await;
     assert_eq!(record(&fixture).candidates, [].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_standby_pulls_the_images_of_the_services_on_the_volume() {
+    let fixture = standby(ReplicationPhase::Active);
+    let apply = |image: &str, revision| {
+        let (mut db, source) = (testing::service(image), "db".parse().unwrap());
+        let mount = Mount::Volume { source, target: "/db".into(), read_only: false, nocopy: false, subpath: None };
+        db.container.mounts.push(mount);
+        let spec = testing::deployment("shop", [("db", db), ("web", testing::service("web"))]);
+        let deployment = Deployment { active_revision: revision, ..jaco_testkit::deployed(spec.clone()).deployment };
+        fixture.bench.want(spec, revision, Vec::new());
+        fixture.bench.store.commit(Transaction::new("test").put(deployment).clone()).unwrap();
+    };
+    fixture.engine.state().pulls.insert("db:1".into(), PullBehavior::Succeeds);
+    apply("db:1", 1);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fixture.engine.state().pulled, ["db:1"]);
+
+    fixture.engine.state().pulls.insert("db:2".into(), PullBehavior::Fails("no such host".into()));
+    apply("db:2", 2);
+    sleep(Duration::from_secs(5)).await;
+    fixture.engine.state().pulls.insert("db:2".into(), PullBehavior::Succeeds);
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(fixture.engine.state().pulled, ["db:1", "db:2", "db:2"]);
+    assert!(fixture.engine.state().containers.is_empty());
 }
