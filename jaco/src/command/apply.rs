@@ -11,9 +11,7 @@ use clap::Args;
 use jaco_client::Client;
 use jaco_manifest::{PROJECT_VARIABLE, empty_comment};
 use jaco_project::{Blob, local_mounts};
-use jaco_proto::v1::{
-    ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, GetDeploymentResponse, ProjectPath, SecretValues,
-};
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
 
 use self::plan::Plan;
@@ -21,7 +19,7 @@ use super::{NORMAL_TIMEOUT, WAIT_TIMEOUT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildLocation, Builds};
-use crate::files::deployed::Candidates;
+use crate::files::deployed::{Candidates, Deployed};
 use crate::files::manifest::{Texts, compose_directories, compose_project, read};
 use crate::files::paths::{MOUNTED_EMPTY, PathChoices, describe, missing_path_error, scan_paths, to_wire};
 use crate::files::project::Selection;
@@ -191,10 +189,7 @@ fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) ->
     Err(Failure::Errors(errors.into_iter().map(with_code).collect()))
 }
 
-async fn look_up(
-    candidates: &Candidates,
-    invocation: &Invocation<'_>,
-) -> Result<(Client, [Option<GetDeploymentResponse>; 2]), Failure> {
+async fn look_up(candidates: &Candidates, invocation: &Invocation<'_>) -> Result<(Client, Deployed), Failure> {
     let client = invocation.connect().await?;
     let active = candidates.look_up(&client, invocation).await?;
     Ok((client, active))

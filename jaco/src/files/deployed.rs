@@ -1,5 +1,5 @@
 //! Compares the project files with the active revision, to find the notes that the user has already seen and the
-//! deployment's parsing mode: Docker Compose's rules, or those of earlier JACO releases.
+//! deployment's parsing mode, which an apply keeps.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use jaco_manifest::model::Options;
 use jaco_manifest::project_paths::normalize;
 use jaco_manifest::yaml::{Budget, Node, load};
 use jaco_manifest::{ParsingMode, SourceNames, client_comments, empty_comment, resolve, with_mode_marker};
-use jaco_proto::v1::{GetDeploymentRequest, GetDeploymentResponse};
-use jaco_types::{ErrorCode, UserError};
+use jaco_proto::v1::{ClusterStatusRequest, GetDeploymentRequest, GetDeploymentResponse};
+use jaco_types::{ClusterMeta, ErrorCode, UserError};
 
 use super::manifest::{Manifest, read};
 use super::project::Selection;
@@ -20,11 +20,22 @@ use crate::view::remark::Remark;
 /// Timeout for fetching a deployment, the same as for the apply itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The project files parsed in the default (Compose) or explicitly chosen mode, and also in the earlier mode if that
-/// gives a different result.
+/// The project files, parsed in each mode that the deployment may have.
 pub struct Candidates {
+    /// In the explicitly chosen mode, or else in `compose`.
     primary: Manifest,
+    /// Present unless a mode was chosen.
+    compose_up: Option<Manifest>,
+    /// Present if that mode gives a different result than `primary`.
     earlier: Option<Manifest>,
+}
+
+/// What the cluster knows about the candidates.
+pub struct Deployed {
+    active: Option<GetDeploymentResponse>,
+    /// The deployment with the name that the earlier mode gives.
+    active_earlier: Option<GetDeploymentResponse>,
+    has_compose_up: bool,
 }
 
 /// The candidate to apply.
@@ -45,25 +56,49 @@ fn request_texts(manifest: &Manifest) -> Option<(&str, &str)> {
 
 impl Candidates {
     pub fn of(selection: &Selection, invocation: &Invocation<'_>) -> Candidates {
-        let primary = read(selection, invocation.environment());
-        let mut selection = selection.clone();
-        selection.reading = Some(ParsingMode::Earlier);
-        let earlier = (!primary.is_mode_explicit).then(|| read(&selection, invocation.environment()));
-        Candidates { earlier: earlier.filter(|earlier| request_texts(earlier) != request_texts(&primary)), primary }
+        let default = read(selection, invocation.environment());
+        if default.is_mode_explicit {
+            return Candidates { primary: default, compose_up: None, earlier: None };
+        }
+        let [primary, earlier] = [ParsingMode::Compose, ParsingMode::Earlier].map(|mode| {
+            let mut selection = selection.clone();
+            selection.reading = Some(mode);
+            let mut manifest = read(&selection, invocation.environment());
+            manifest.is_mode_explicit = false;
+            manifest
+        });
+        let earlier = Some(earlier).filter(|earlier| request_texts(earlier) != request_texts(&primary));
+        Candidates { primary, compose_up: Some(default), earlier }
     }
 
     /// Returns whether the files are invalid in every parsing mode.
     pub fn are_rejected(&self) -> bool {
-        self.primary.texts.is_none() && self.earlier.is_none()
+        [&self.primary].into_iter().chain(&self.compose_up).all(|own| own.texts.is_none()) && self.earlier.is_none()
     }
 
     /// Returns the choice to use when the cluster cannot be queried.
     pub fn offline_choice(self) -> Choice {
-        Choice { manifest: self.primary, seen: None, populated_paths: BTreeSet::new() }
+        Choice { manifest: self.compose_up.unwrap_or(self.primary), seen: None, populated_paths: BTreeSet::new() }
+    }
+
+    /// Fetches what [`Candidates::choose`] needs.
+    pub async fn look_up(&self, client: &Client, invocation: &Invocation<'_>) -> Result<Deployed, UserError> {
+        let [active, active_earlier] = self.active_revisions(client, invocation).await?;
+        let is_requested = self.primary.texts.as_ref().is_some_and(|own| own.parsing_mode == ParsingMode::ComposeUp);
+        // An older daemon would store the marker without acting on it, and switch the mode after its upgrade.
+        let has_compose_up = (is_requested || active.is_none()) && {
+            let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(REQUEST_TIMEOUT)).await?;
+            status.feature_level >= ClusterMeta::COMPOSE_UP_LEVEL
+        };
+        if is_requested && !has_compose_up {
+            let text = "a node runs a version that does not support `reading: compose-up`; upgrade all nodes first";
+            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        }
+        Ok(Deployed { active, active_earlier, has_compose_up })
     }
 
     /// Fetches the active revision for the deployment name of each parsing mode.
-    pub async fn look_up(
+    async fn active_revisions(
         &self,
         client: &Client,
         invocation: &Invocation<'_>,
@@ -99,19 +134,19 @@ impl Candidates {
         let earlier = name(self.earlier.as_ref());
         let text = format!(
             "this project may already be deployed as {earlier}, which this token cannot access; if it is not, pass \
-             `--reading compose` to create the new deployment {new}"
+             `--reading compose-up` to create the new deployment {new}"
         );
         UserError::new(ErrorCode::PermissionDenied, text).with("deployment", earlier)
     }
 
-    /// Keeps the earlier parsing mode for a deployment that uses it. For any other deployment, adds a marker to the
-    /// compose text that records the `compose` parsing mode.
-    pub fn choose(self, [active, active_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
+    /// Keeps the mode of an existing deployment, and gives a new one the newest mode that the cluster supports.
+    pub fn choose(self, Deployed { active, active_earlier, has_compose_up }: Deployed) -> Choice {
         let mode_of = |active: &Option<GetDeploymentResponse>| {
             active.as_ref().map(|active| ParsingMode::of_text(&active.compose_yaml))
         };
         let keeps_earlier = mode_of(&active).or(mode_of(&active_earlier)) == Some(ParsingMode::Earlier);
-        let mut manifest = self.primary;
+        let is_compose_up = mode_of(&active).map_or(has_compose_up, |mode| mode == ParsingMode::ComposeUp);
+        let mut manifest = self.compose_up.filter(|_| is_compose_up).unwrap_or(self.primary);
         let differs = self.earlier.is_some();
         if keeps_earlier && let Some(mut earlier) = self.earlier {
             earlier.remarks.push(Remark::plain("warning", earlier_mode_warning(&manifest, &earlier)));

@@ -115,6 +115,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         depends_on: BTreeMap::new(),
         ports: Vec::new(),
         keep_client_address: false,
+        shares_engine: false,
         hidden_environment: Vec::new(),
         restarts: 0,
         stopped: None,
@@ -151,6 +152,7 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
         paths_to_make: Default::default(),
         preview_rules: None,
         replication: Default::default(),
+        is_compose_up: false,
         preview: None,
     }
 }

@@ -101,6 +101,7 @@ impl HostAccess {
             ports,
             // Harmless: it affects only ports that jacod itself has opened.
             keep_client_address: _,
+            shares_engine: _,
             hidden_environment: _,
             restarts: _,
             stopped: _,
@@ -326,11 +327,12 @@ pub fn host_access(
         paths_to_make: _,
         preview_rules: _,
         replication: _,
+        is_compose_up: _,
         preview: _,
     } = deployment;
     // Each network is an isolated bridge, and routes go through the ingress. Only a static subnet changes the hosts'
     // routing tables.
-    networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
+    networks.values().for_each(|NetworkSpec { internal: _, external: _, name: _, fixed: _, labels: _ }| ());
     routes
         .iter()
         .for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _, options: _ }| ());

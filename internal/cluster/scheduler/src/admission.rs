@@ -1,5 +1,5 @@
 //! Finds the nodes that a service is excluded from by its constraints, its image architecture, a missing host path or
-//! an outdated volume copy.
+//! device, or an outdated volume copy.
 //!
 //! A volume is local to one node, so the same name may refer to a separate *copy* on each node. A copy is *outdated*
 //! once another copy has replaced it, for example after the volume was moved or restored to another node.
@@ -19,6 +19,9 @@ pub(crate) enum Exclusion<'a> {
     /// The image has no variant for the node's CPU architecture.
     Architecture,
     MissingPath(&'a str),
+    MissingDevice(&'a str),
+    /// The services of other deployments that it must share the Docker socket with are on other nodes.
+    OtherEngine,
     /// The node has an outdated copy of the volume with this source.
     OutdatedCopy(&'a str),
     /// The node was restored from a snapshot and awaits `jaco node accept-data`. Until then, a replica with new data
@@ -40,8 +43,10 @@ pub(crate) fn excluded<'a>(
     service: &'a ServiceSpec,
 ) -> Excluded<'a> {
     // If there is no choice of nodes, the replica itself reports a missing path.
-    let has_choice = service.placement != Placement::Global && view.count::<Node>() > 1;
-    let paths: Vec<&String> = if has_choice { spec.host_paths(service).collect() } else { Vec::new() };
+    let has_choice = view.count::<Node>() > 1;
+    let paths =
+        Vec::from_iter(spec.host_paths(service).filter(|_| has_choice && service.placement != Placement::Global));
+    let devices = Vec::from_iter(spec.device_paths(service).filter(|_| has_choice));
     let mut excluded = Excluded::new();
     for key in service.container.volumes() {
         let copies =
@@ -60,7 +65,7 @@ pub(crate) fn excluded<'a>(
         let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
         ineligible.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
     }
-    if paths.is_empty() && service.node_rules.constraints.is_empty() {
+    if paths.is_empty() && devices.is_empty() && service.node_rules.constraints.is_empty() {
         excluded.extend(ineligible);
         return excluded;
     }
@@ -68,7 +73,8 @@ pub(crate) fn excluded<'a>(
     let path_exists = |node: NodeId, path: &str| {
         view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |host_paths| host_paths.has(path))
     };
-    let is_check_pending = cluster.eligible().any(|node| paths.iter().any(|path| path_exists(node.id, path).is_none()));
+    let all_paths = || paths.iter().map(|path| path.as_str()).chain(devices.iter().copied());
+    let is_check_pending = cluster.eligible().any(|node| all_paths().any(|path| path_exists(node.id, path).is_none()));
     let exclusion = |node: &Node| {
         let is_missing = |path: &&&String| {
             path_exists(node.id, path) == Some(false) && !may_create_path(view, spec, service, node.id, path)
@@ -79,6 +85,11 @@ pub(crate) fn excluded<'a>(
             .unmet_by(node)
             .map(Exclusion::Constraint)
             .or(missing)
+            .or(devices
+                .iter()
+                .copied()
+                .find(|path| path_exists(node.id, path) == Some(false))
+                .map(Exclusion::MissingDevice))
             .or(is_check_pending.then_some(Exclusion::PathCheckPending))
     };
     excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
@@ -109,6 +120,8 @@ impl Exclusion<'_> {
             Exclusion::Constraint(constraint) => format!("constraint `{constraint}` is not satisfied by"),
             Exclusion::Architecture => "its image does not support the CPU architecture of".to_owned(),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
+            Exclusion::MissingDevice(path) => format!("the GPU or device {path} does not exist on"),
+            Exclusion::OtherEngine => "the Docker socket does not show its proxy or backends on".to_owned(),
             Exclusion::OutdatedCopy(volume) => format!("an outdated copy of volume {volume} blocks placement on"),
             Exclusion::DataNotAccepted => "data is waiting for `jaco node accept-data` on".to_owned(),
             Exclusion::UncheckedForPreview => {

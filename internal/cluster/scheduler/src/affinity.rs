@@ -28,6 +28,8 @@ enum SharedResource<'a> {
     Path(&'a str),
     /// A network with a fixed subnet, or any network while a node runs a version without the WireGuard mesh.
     Network(&'a NetworkName),
+    /// The Docker socket, which one service mounts to manage others.
+    EngineSocket,
 }
 
 /// The node of each service that must share a node with other services.
@@ -127,6 +129,7 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
         .filter(|(_, writes)| *writes)
         .map(|(path, _)| path)
         .collect();
+    let has_manager = services().any(|(_, service)| service.mounts_engine_socket());
     let mut groups = first_of_group(services().map(|(name, service)| {
         let mut resources = BTreeSet::from([SharedResource::Containers(units.get(name).copied().unwrap_or(name))]);
         resources.extend(volumes(spec, service).map(SharedResource::Volume));
@@ -140,6 +143,7 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
         let is_on_one_node =
             |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());
         resources.extend(service.container.networks.keys().filter(is_on_one_node).map(SharedResource::Network));
+        resources.extend((has_manager && service.shares_engine).then_some(SharedResource::EngineSocket));
         (name, resources)
     }));
     let mut units_by_group: BTreeMap<&ServiceName, BTreeSet<Option<&&ServiceName>>> = BTreeMap::new();

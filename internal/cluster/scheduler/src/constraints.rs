@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::data::{self, ReplicaData};
 use crate::dependencies::colocated_services;
 use crate::rejection::BoundBy;
+use crate::socket_peers;
 
 /// The placement constraints of one service.
 #[derive(Debug, Default)]
@@ -56,6 +57,13 @@ impl<'a> PlacementConstraints<'a> {
                 for node in cluster.nodes().filter(|node| view.awaits_data_acceptance(node.id) && !is_on_node(node.id))
                 {
                     service_exclusions.entry(node.id).or_insert(Exclusion::DataNotAccepted);
+                }
+            }
+            let followed = socket_peers::nodes_to_follow(view, spec, service);
+            let has_node = !existing.is_empty() || service_data.values().any(|data| data.node().is_some());
+            if !followed.is_empty() && !(has_node && socket_peers::is_anchored(spec, name, service)) {
+                for node in cluster.nodes().filter(|node| !followed.contains(&node.id)) {
+                    service_exclusions.entry(node.id).or_insert(Exclusion::OtherEngine);
                 }
             }
             data.insert(name, service_data);

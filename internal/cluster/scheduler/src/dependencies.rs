@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{Dependency, DependencyCondition, DeploymentSpec, NetworkMode, ServiceName, ServiceSpec};
+use jaco_types::{
+    Dependency, DependencyCondition, DeploymentSpec, NetworkMode, ReplicaState, ServiceName, ServiceSpec,
+};
 
 use crate::service_plan::{PlannedReplica, ServicePlan};
 
@@ -64,7 +66,7 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
     order
 }
 
-/// Returns the required dependencies of a service that are not met yet, sorted by name.
+/// Returns the dependencies of a service that are not met yet, sorted by name.
 ///
 /// A dependency is met when one of its replicas runs the active revision in the required state, on a node that is not
 /// lost. A dependency without any replicas never blocks, because the wait would never end.
@@ -78,14 +80,29 @@ pub(crate) fn unmet(
     is_serving: bool,
 ) -> Vec<ServiceName> {
     let mut names = Vec::new();
-    for (name, dependency) in service.depends_on.iter().filter(|(_, dependency)| dependency.required) {
+    for (name, dependency) in
+        service.depends_on.iter().filter(|(_, dependency)| dependency.required || spec.is_compose_up)
+    {
         let Some(target) = spec.services.get(name) else { continue };
         let has_no_replicas = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
-        if !has_no_replicas && !planned.get(name).is_some_and(|plan| is_met(*dependency, plan, is_serving)) {
+        let is_over =
+            |plan| is_met(*dependency, plan, is_serving) || (!dependency.required && has_failed(*dependency, plan));
+        if !has_no_replicas && !planned.get(name).is_some_and(is_over) {
             names.push(name.clone());
         }
     }
     names
+}
+
+/// Whether a service is no longer on its way to meeting a condition.
+fn has_failed(dependency: Dependency, plan: &ServicePlan<'_>) -> bool {
+    let has_failed = |replica: &PlannedReplica<'_>| {
+        let is_unhealthy = dependency.condition == DependencyCondition::Healthy
+            && matches!(replica.state, Some(ReplicaState::Degraded | ReplicaState::Completed));
+        let cannot_start = replica.code.is_some_and(|code| code != jaco_types::ErrorCode::DependsOnUnmet);
+        replica.node_lost || (replica.is_current && (is_unhealthy || cannot_start))
+    };
+    plan.blocker.is_some() || plan.replicas.iter().any(has_failed)
 }
 
 /// Whether all replicas of a service are waiting for a failed node.

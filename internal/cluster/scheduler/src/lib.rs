@@ -85,6 +85,7 @@ mod rollout;
 mod service;
 mod service_plan;
 mod shared_data;
+mod socket_peers;
 mod split_data;
 mod status;
 #[cfg(test)]

@@ -92,6 +92,13 @@ impl PlacementRequest<'_> {
             Some(Exclusion::MissingPath(path)) => {
                 reject(format!("host path {path} does not exist on it"), "create the path")
             }
+            Some(Exclusion::MissingDevice(path)) => {
+                reject(format!("it has no GPU or device {path}"), "install the device and its driver, and apply again")
+            }
+            Some(Exclusion::OtherEngine) => reject(
+                "the proxy on the Docker socket, or the services behind it, run on another node",
+                "use routes in jaco.yaml instead of the proxy",
+            ),
             Some(Exclusion::OutdatedCopy(volume)) => reject(
                 format!("it has an outdated or diverged copy of volume {volume}"),
                 "check the copy with `jaco volume list`; select it with `jaco volume use`",

@@ -6,6 +6,7 @@ mod affinity;
 mod anonymous;
 mod anonymous_histories;
 mod awaited;
+mod compose_up;
 mod copies;
 mod data;
 mod dependencies;

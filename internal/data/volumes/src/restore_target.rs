@@ -139,6 +139,7 @@ fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) ->
         paths_to_make: Default::default(),
         preview_rules: None,
         replication: Default::default(),
+        is_compose_up: false,
         preview: None,
     })
 }

@@ -140,6 +140,9 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     if let Some(email) = &spec.acme_email {
         deployment.insert("acme_email".to_owned(), visible(email.clone()));
     }
+    if spec.is_compose_up {
+        deployment.insert("reading".to_owned(), visible(crate::ParsingMode::ComposeUp.as_str().to_owned()));
+    }
     if let Some(rules) = &spec.preview_rules {
         deployment.insert("previews".to_owned(), visible(serde_json::to_string(rules).unwrap_or_default()));
     }

@@ -40,6 +40,8 @@ pub struct JacoFile {
     pub deployment: Option<DeploymentName>,
     /// The path of the project env file as written, relative to `jaco.yaml`, and its position.
     pub environment: Option<(String, Position)>,
+    /// Whether the project is read in [`ParsingMode::ComposeUp`].
+    pub(crate) is_compose_up: bool,
     /// The contact email address for ACME certificate requests.
     pub acme_email: Option<String>,
     /// The routes, in file order.
@@ -59,6 +61,14 @@ pub struct JacoFile {
     pub(crate) templates: Vec<TemplateEntry>,
     /// The route for the sandbox domain.
     pub(crate) sandbox_route: Option<Route>,
+}
+
+impl JacoFile {
+    /// Applies the mode of the compose file, which overrides `reading` unless that file has no marker.
+    pub(crate) fn in_mode(self, mode: ParsingMode) -> JacoFile {
+        let is_compose_up = mode == ParsingMode::ComposeUp || (mode == ParsingMode::Earlier && self.is_compose_up);
+        JacoFile { is_compose_up, ..self }
+    }
 }
 
 const fn key(name: &'static str) -> Key {
@@ -114,8 +124,11 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "seeds" => file.seeds = seeds(&mut report, &value),
             "volumes" => file.volumes = volumes::read(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
-            // Only validate these two keys, because the client has already applied them.
-            "reading" => _ = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str),
+            "reading" => {
+                let mode = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str);
+                file.is_compose_up = mode == Some(ParsingMode::ComposeUp);
+            }
+            // The client has already applied this key.
             "shell_variables" => _ = on_off(&mut report, &value),
             "routes" => routes = Some(value),
             "sandboxes" => sandboxes = Some(value),

@@ -13,9 +13,9 @@ mod draft;
 mod health;
 mod image_build;
 mod ipam;
-mod label_proxies;
 mod lifecycle;
 mod limits;
+mod managed;
 mod mounts;
 mod node_rules;
 mod ports;
@@ -73,6 +73,7 @@ pub fn build(
     diagnostics: &mut Diagnostics,
 ) -> Option<DeploymentSpec> {
     let mut report = Report::new(diagnostics);
+    report.is_compose_up = jaco.is_compose_up;
     let root = Field::root(compose);
     let mut sections = Sections::read(&mut report, &root);
     sections.note_ignored_name(&mut report, jaco);
@@ -85,7 +86,7 @@ pub fn build(
     let secrets = secrets::declared(&mut report, &sections.secrets, &used, &build_secrets);
     sections.allow_one_shot_services_to_exit(&mut report);
     check::all(&mut report, &root, jaco, &sections.drafts, options);
-    label_proxies::warn(&mut report, &sections.drafts);
+    sections.allow_portless_services_to_complete(jaco);
     let paths_to_make =
         sections.drafts.values().flat_map(|service_entry| service_entry.draft.paths_to_create.clone()).collect();
     let mut services = sections
@@ -103,6 +104,7 @@ pub fn build(
         .collect();
     scheduling::complete(&mut report, jaco, &volumes, &mut services);
     sandboxes::complete(&mut report, jaco, &mut services);
+    managed::mark(&mut report, &mut services);
     let replication = replication::check(&mut report, jaco, &volumes, &services);
     if report.has_errors() {
         return None;
@@ -122,6 +124,7 @@ pub fn build(
         preview_rules: jaco.previews.clone().map(Box::new),
         preview: None,
         replication,
+        is_compose_up: jaco.is_compose_up,
     })
 }
 
@@ -186,6 +189,7 @@ impl ServiceWithOverrides {
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
             keep_client_address: self.keep_client_address,
+            shares_engine: false,
             hidden_environment: hidden_environment.into_iter().collect(),
             restarts: 0,
             stopped: None,
@@ -345,6 +349,21 @@ impl<'a> Sections<'a> {
                     &position,
                     format!("`{name}` is restarted only on failure, because this service waits for it to complete"),
                 );
+            }
+        }
+    }
+
+    /// Lets a service without `restart` complete, as under Docker Compose. One that has a route or a port is a server,
+    /// which must stay up.
+    fn allow_portless_services_to_complete(&mut self, jaco: &JacoFile) {
+        for (name, service) in self.drafts.iter_mut().filter(|_| jaco.is_compose_up) {
+            let is_routed = jaco.routes.iter().any(|route| {
+                let auth_service = route.spec.options.forward_auth.as_ref().map(|auth| &auth.service);
+                route.spec.service == *name || auth_service == Some(name)
+            });
+            let is_template = jaco.templates.iter().any(|template| template.name == *name);
+            if !is_routed && !is_template && !service.draft.has_ports {
+                service.draft.restart.get_or_insert((RestartMode::UnlessCompleted, Default::default()));
             }
         }
     }

@@ -7,7 +7,7 @@ use jaco_types::DeploymentSpec;
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::jaco_yaml::{self, JacoFile};
 use crate::model::{self, Options};
-use crate::source::{self, Files, Project, ProjectRequest};
+use crate::source::{self, Files, ParsingMode, Project, ProjectRequest};
 use crate::yaml::{Budget, Node, load};
 
 /// The file names that diagnostics use for `jaco.yaml` and the compose file.
@@ -58,7 +58,7 @@ pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options
         }
     };
     let jaco = read_jaco(&names.jaco, jaco_yaml, &mut diagnostics);
-    let spec = build(jaco.as_ref(), compose.as_ref(), options, &mut diagnostics);
+    let spec = build(jaco, compose.as_ref(), ParsingMode::of_text(compose_yaml), options, &mut diagnostics);
     Resolution { spec, diagnostics }
 }
 
@@ -73,7 +73,7 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
                 Some(path) => read_jaco(path, &project.jaco_yaml, &mut diagnostics),
                 None => Some(JacoFile::default()),
             };
-            let spec = build(jaco.as_ref(), Some(&project.compose), options, &mut diagnostics);
+            let spec = build(jaco, Some(&project.compose), request.parsing_mode, options, &mut diagnostics);
             CheckedProject { project: Some(project), resolution: Resolution { spec, diagnostics } }
         }
         Err(failure) => {
@@ -84,7 +84,7 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
                 None if request.jaco_path.is_none() => Some(JacoFile::default()),
                 None => None,
             };
-            build(jaco.as_ref(), failure.compose.as_ref(), options, &mut model_diagnostics);
+            build(jaco, failure.compose.as_ref(), request.parsing_mode, options, &mut model_diagnostics);
             add_without_follow_on_errors(&mut diagnostics, model_diagnostics);
             CheckedProject { project: None, resolution: Resolution { spec: None, diagnostics } }
         }
@@ -109,18 +109,19 @@ fn read_jaco(name: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<Ja
 
 /// Builds the spec if both files were parsed. The compose file is validated even if `jaco.yaml` could not be read.
 fn build(
-    jaco: Option<&JacoFile>,
+    jaco: Option<JacoFile>,
     compose: Option<&Node>,
+    mode: ParsingMode,
     options: &Options,
     diagnostics: &mut Diagnostics,
 ) -> Option<DeploymentSpec> {
     let compose = compose?;
     let Some(jaco) = jaco else {
         // Still report the problems in the compose file.
-        model::build(&JacoFile::default(), compose, options, diagnostics);
+        model::build(&JacoFile::default().in_mode(mode), compose, options, diagnostics);
         return None;
     };
-    let spec = model::build(jaco, compose, options, diagnostics);
+    let spec = model::build(&jaco.in_mode(mode), compose, options, diagnostics);
     if diagnostics.has_errors() { None } else { spec }
 }
 

@@ -12,6 +12,7 @@
 //! | 1.45 | the volume option `subpath` is unsupported |
 
 mod host;
+mod proxy_labels;
 pub(crate) mod sandbox;
 pub(crate) mod selinux;
 #[cfg(test)]
@@ -196,6 +197,9 @@ fn environment(input: CreateInput<'_>) -> Vec<String> {
 
 fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
     let mut labels = input.service.container.labels.clone();
+    if input.deployment.is_compose_up {
+        proxy_labels::translate(input.deployment, input.service, &mut labels);
+    }
     // A container with this label counts as exclusive, so a spec may not set it.
     labels.remove(label::EPOCH);
     labels.extend(input.epoch.map(|epoch| (label::EPOCH.to_owned(), epoch.to_string())));

@@ -232,7 +232,7 @@ fn maintain(
     match current.state {
         ProcessState::Transitioning => Next::Nothing,
         ProcessState::Running | ProcessState::Paused => {
-            if must_restart(world, current) {
+            if must_restart(world, memory, current) {
                 return stop_step(world, id, memory, current, false);
             }
             let progress = verification::evaluate(world, wanted, memory, Some(current));

@@ -47,6 +47,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         depends_on: BTreeMap::new(),
         ports: Vec::new(),
         keep_client_address: false,
+        shares_engine: false,
         hidden_environment: Vec::new(),
         restarts: 0,
         stopped: None,
@@ -82,6 +83,7 @@ pub(crate) fn deployment<const N: usize>(name: &str, services: [(&str, ServiceSp
         paths_to_make: Default::default(),
         preview_rules: None,
         replication: Default::default(),
+        is_compose_up: false,
         preview: None,
     }
 }

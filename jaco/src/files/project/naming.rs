@@ -23,10 +23,10 @@ pub(super) fn name_in_files(
     let Ok(project) = read_project(files, &request) else {
         return Ok(match request.parsing_mode {
             ParsingMode::Earlier => name_from_directory(&directory).ok(),
-            ParsingMode::Compose => None,
+            ParsingMode::ComposeUp | ParsingMode::Compose => None,
         });
     };
-    if request.parsing_mode == ParsingMode::Compose {
+    if request.parsing_mode != ParsingMode::Earlier {
         // `-e COMPOSE_PROJECT_NAME` only selects the Docker Compose project whose data is used. It does not name the
         // deployment, because the next apply may omit it.
         let persistent = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
@@ -43,8 +43,10 @@ pub(super) fn name_in_files(
         return checked_name(name).map(Some);
     }
     let name = match request.parsing_mode {
-        ParsingMode::Compose => name_from_logical_path(request.current_dir.as_deref(), &project.directory)
-            .map_or_else(|| name_from_directory(&project.directory), Ok)?,
+        ParsingMode::ComposeUp | ParsingMode::Compose => {
+            name_from_logical_path(request.current_dir.as_deref(), &project.directory)
+                .map_or_else(|| name_from_directory(&project.directory), Ok)?
+        }
         ParsingMode::Earlier => name_from_directory(&directory)?,
     };
     notes.push(format!(

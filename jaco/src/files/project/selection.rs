@@ -36,7 +36,7 @@ pub struct Selection {
     /// Let shell variables override those from files.
     #[arg(long)]
     pub shell_variables: bool,
-    /// Parse the files as Docker Compose does (compose), or as earlier JACO versions did (earlier).
+    /// Switch the deployment's compatibility mode: compose-up, compose or earlier.
     #[arg(long, value_name = "MODE", value_parser = parse_mode)]
     pub reading: Option<ParsingMode>,
     /// Treat notes and warnings as errors.
@@ -54,7 +54,7 @@ pub struct Selection {
 }
 
 fn parse_mode(word: &str) -> Result<ParsingMode, &'static str> {
-    ParsingMode::parse(word).ok_or("expected `compose` or `earlier`")
+    ParsingMode::parse(word).ok_or("expected `compose-up`, `compose` or `earlier`")
 }
 
 impl Selection {
@@ -82,7 +82,7 @@ impl Selection {
                 .iter()
                 .filter_map(|name| Some(((*name).to_owned(), shell::value(name, environment)?)))
                 .collect(),
-            parsing_mode: self.reading.unwrap_or_default(),
+            parsing_mode: self.reading.unwrap_or(ParsingMode::ComposeUp),
             current_dir: current_directory(environment),
             is_preview: self.is_preview,
             ..ProjectRequest::default()

@@ -111,6 +111,13 @@ impl ClusterMeta {
     pub const FAILOVER_LEVEL: u32 = 8;
     /// First feature level with replicated volumes.
     pub const REPLICATION_LEVEL: u32 = 8;
+    /// First feature level with [`crate::DeploymentSpec::is_compose_up`].
+    pub const COMPOSE_UP_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::COMPOSE_UP_LEVEL`].
+    pub fn has_compose_up(&self) -> bool {
+        self.feature_level >= Self::COMPOSE_UP_LEVEL
+    }
 
     /// Whether every node supports [`Self::REPLICATION_LEVEL`].
     pub fn has_replication(&self) -> bool {

@@ -50,6 +50,9 @@ pub struct DeploymentSpec {
     /// does not change how a volume is stored. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replication: BTreeMap<String, Replication>,
+    /// Whether the deployment behaves as under `docker compose up` (`reading: compose-up`). Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_compose_up: bool,
 }
 
 impl DeploymentSpec {
@@ -90,6 +93,13 @@ impl DeploymentSpec {
     pub fn awaits_completion_of(&self, name: &ServiceName) -> bool {
         let mut dependencies = self.services.values().filter_map(|service| service.depends_on.get(name));
         dependencies.any(|dependency| dependency.required && dependency.condition == DependencyCondition::Completed)
+    }
+
+    /// Returns the name that Docker Compose would give one of the deployment's networks.
+    pub fn compose_network_name(&self, key: &NetworkName) -> String {
+        let network = self.networks.get(key);
+        let explicit = network.and_then(|own| own.external.as_ref().map(ToString::to_string).or(own.name.clone()));
+        explicit.unwrap_or_else(|| format!("{}_{key}", self.name))
     }
 
     /// Returns the static subnets of the networks that a service joins.
@@ -191,6 +201,10 @@ pub struct ServiceSpec {
     /// Whether a node with a local replica forwards published ports in the kernel, which preserves client addresses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub keep_client_address: bool,
+    /// Whether the service manages others through the Docker socket, as Traefik does, or is managed that way. The
+    /// scheduler needs this summary, because labels are encrypted. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shares_engine: bool,
     /// The environment variables whose values are redacted in output, because they came from an env file.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hidden_environment: Vec<String>,
@@ -217,15 +231,18 @@ pub struct ServiceSpec {
 impl ServiceSpec {
     /// Whether a replica keeps data on its node, in a writable volume, bind mount or anonymous volume.
     pub fn is_stateful(&self) -> bool {
-        self.container.mounts.iter().any(super::Mount::is_writable_state)
+        self.local_mounts().any(super::Mount::is_writable_state)
     }
 
     /// Whether the service writes to a named volume or a bind mount, which another service could also mount.
     pub fn has_named_data(&self) -> bool {
-        self.container
-            .mounts
-            .iter()
-            .any(|mount| mount.is_writable_state() && !matches!(mount, super::Mount::Anonymous { .. }))
+        self.local_mounts().any(|mount| mount.is_writable_state() && !matches!(mount, super::Mount::Anonymous { .. }))
+    }
+
+    /// Returns the mounts that may tie a replica to its node. A proxy must fail over with its backends, even if it mounts
+    /// the Docker socket without `ro`.
+    pub fn local_mounts(&self) -> impl Iterator<Item = &super::Mount> {
+        self.container.mounts.iter().filter(|mount| !(self.shares_engine && mount.is_engine_socket()))
     }
 
     /// Returns the hash of everything that requires a new container when it changes: the container's settings and the
@@ -358,7 +375,8 @@ pub enum PullPolicy {
 pub struct Dependency {
     /// State the other service must reach.
     pub condition: DependencyCondition,
-    /// Whether replicas wait for the dependency; if `false`, they start without it.
+    /// If `false`, replicas stop waiting once the dependency has failed. Without [`DeploymentSpec::is_compose_up`], they
+    /// do not wait at all.
     pub required: bool,
     /// Whether replicas are recreated after an update has replaced the other service's containers.
     #[serde(default, skip_serializing_if = "is_default")]

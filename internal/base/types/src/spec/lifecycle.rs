@@ -17,6 +17,8 @@ pub enum RestartMode {
     OnFailure,
     /// Exit code 0 completes the replica; any other fails it permanently.
     No,
+    /// Like `OnFailure`, but a container that Docker stopped is restarted whatever its exit code. Since feature level 8.
+    UnlessCompleted,
 }
 
 /// The limits from `deploy.restart_policy`.

@@ -70,6 +70,11 @@ impl DeploymentSpec {
         })
     }
 
+    /// Returns the device files that must exist on a service's node.
+    pub fn device_paths<'a>(&self, service: &'a ServiceSpec) -> impl Iterator<Item = &'a str> {
+        service.device_paths().filter(|_| self.is_compose_up)
+    }
+
     /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::PROJECTS_LEVEL`].
     pub fn needs_projects_level(&self) -> bool {
         let needs_level = |service: &ServiceSpec| {

@@ -19,6 +19,9 @@ pub struct NetworkSpec {
     /// The name of the external network that this key refers to.
     #[serde(skip_serializing_if = "is_default")]
     pub external: Option<NetworkName>,
+    /// The `name` of a network that is not external. Since feature level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: Option<String>,
     /// The static subnet from `ipam`. Such a network exists on only one node.
     #[serde(skip_serializing_if = "is_default")]
     pub fixed: Option<FixedSubnet>,

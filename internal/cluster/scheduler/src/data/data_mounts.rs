@@ -168,7 +168,7 @@ pub(crate) fn data_mounts<'a>(
     spec: &'a DeploymentSpec,
     service: &'a ServiceSpec,
 ) -> impl Iterator<Item = DataMount<'a>> {
-    service.container.mounts.iter().filter_map(|mount| match mount {
+    service.local_mounts().filter_map(|mount| match mount {
         Mount::Volume { source, read_only, .. } => Some(DataMount::of_volume(spec, source, !read_only)),
         Mount::Bind { source, read_only, .. } => Some(DataMount::of_path(source, !read_only)),
         Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,

@@ -43,6 +43,8 @@ pub(crate) enum MissingFeature {
     Reboots,
     #[error("a node runs a version that does not support `volumes` in jaco.yaml; upgrade all nodes first")]
     Replication,
+    #[error("a node runs a version that does not support `reading: compose-up`; upgrade all nodes first")]
+    ComposeUp,
     /// Only a warning.
     #[error(
         "`restart` in `depends_on` of {} has no effect yet; upgrade all nodes and apply again",

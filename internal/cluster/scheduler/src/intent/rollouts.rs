@@ -48,6 +48,9 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
     if spec.needs_probes_level() && !view.cluster().is_some_and(ClusterMeta::has_probes) {
         return Err(MissingFeature::Probes.into());
     }
+    if spec.is_compose_up && !view.cluster().is_some_and(ClusterMeta::has_compose_up) {
+        return Err(MissingFeature::ComposeUp.into());
+    }
     if spec.sandbox_templates().next().is_some() {
         super::access::check_sandboxes_level(view)?;
     }

@@ -42,6 +42,8 @@ pub(crate) struct Draft {
     pub(crate) redacted_variables: BTreeSet<String>,
     /// `ports`.
     pub(crate) ports: Vec<Port>,
+    /// Whether `ports` or `expose` has an entry, even one that has no effect.
+    pub(super) has_ports: bool,
     /// `expose`, plus the `ports` entries that publish nothing. They are added to the container spec at the end.
     pub(super) exposed: Exposed,
     /// The named volumes that the service mounts.
@@ -82,6 +84,7 @@ impl Draft {
             depends_on: BTreeMap::new(),
             redacted_variables: BTreeSet::new(),
             ports: Vec::new(),
+            has_ports: false,
             exposed: Exposed::default(),
             volumes: Vec::new(),
             networks: Vec::new(),

@@ -1,7 +1,7 @@
 //! Parses resource limits from `deploy.resources` and from legacy service keys such as `mem_limit`.
 //!
-//! If `deploy.resources` is set, it overrides all legacy keys. If both set the same limit, the values must be equal. If
-//! `deploy.resources` only reserves devices, the legacy keys still apply.
+//! If both set the same limit, the values must be equal. Except in the `compose-up` mode, `deploy.resources` overrides
+//! all legacy keys unless it only reserves devices.
 
 use jaco_types::Resources;
 
@@ -68,60 +68,45 @@ impl Limits {
         }
     }
 
-    /// Chooses between `deploy.resources` and the legacy keys, and stores the effective limits in `resources`.
+    /// Stores the effective limits in `resources`.
     pub(crate) fn resolve(self, report: &mut Report<'_>, resources: &mut Resources) {
-        let Some(deploy_resources) = self.deploy_resources else {
-            resources.nano_cpus = self.cpus.map(|(n, _)| n);
-            resources.memory = self.memory.map(|(n, _)| n);
-            resources.memory_reservation = self.reservation.map(|(n, _)| n);
-            resources.pids = self.pids.map(|(n, _)| n);
-            resources.cpu_shares = self.shares.map(|(n, _)| n);
-            resources.cpuset = self.cpuset.map(|(text, _)| text);
-            return;
-        };
-        compare_legacy(report, self.cpus.as_ref(), deploy_resources.nano_cpus.as_ref(), "cpus", "limits.cpus");
-        compare_legacy(report, self.memory.as_ref(), deploy_resources.memory.as_ref(), "mem_limit", "limits.memory");
-        compare_legacy(
-            report,
-            self.reservation.as_ref(),
-            deploy_resources.memory_reservation.as_ref(),
-            "mem_reservation",
-            "reservations.memory",
-        );
-        compare_legacy(report, self.pids.as_ref(), deploy_resources.pids.as_ref(), "pids_limit", "limits.pids");
-        compare_legacy(report, self.shares.as_ref(), None, "cpu_shares", "limits.cpus");
-        compare_legacy(report, self.cpuset.as_ref(), None, "cpuset", "limits.cpus");
-        resources.nano_cpus = deploy_resources.nano_cpus;
-        resources.reserved_nano_cpus = deploy_resources.reserved_nano_cpus;
-        resources.memory = deploy_resources.memory;
-        resources.memory_reservation = deploy_resources.memory_reservation;
-        resources.pids = deploy_resources.pids;
+        let is_overridden = self.deploy_resources.is_some() && !report.is_compose_up;
+        let (deploy, mut merger) = (self.deploy_resources.unwrap_or_default(), Merger { report, is_overridden });
+        resources.nano_cpus = merger.merge(self.cpus, deploy.nano_cpus, "cpus", "limits.cpus");
+        resources.memory = merger.merge(self.memory, deploy.memory, "mem_limit", "limits.memory");
+        resources.memory_reservation =
+            merger.merge(self.reservation, deploy.memory_reservation, "mem_reservation", "reservations.memory");
+        resources.pids = merger.merge(self.pids, deploy.pids, "pids_limit", "limits.pids");
+        resources.cpu_shares = merger.merge(self.shares, None, "cpu_shares", "");
+        resources.cpuset = merger.merge(self.cpuset, None, "cpuset", "");
+        resources.reserved_nano_cpus = deploy.reserved_nano_cpus;
     }
 }
 
-/// Reports a legacy key whose limit differs from `deploy.resources` or is missing there.
-fn compare_legacy<T: PartialEq>(
-    report: &mut Report<'_>,
-    legacy: Option<&(T, FieldPosition)>,
-    deploy_resources: Option<&T>,
-    key: &str,
-    path: &str,
-) {
-    let Some((legacy, position)) = legacy else { return };
-    match deploy_resources {
-        Some(deploy_resources) if deploy_resources == legacy => {}
-        Some(_) => report.reject(
-            "limits.conflict",
-            position,
-            format!("`{key}` and `deploy.resources.{path}` have different values; remove one of them"),
-        ),
-        None => report.warn(
-            "limits.overridden",
-            position,
-            format!(
-                "`{key}` has no effect, because `deploy.resources` overrides all older resource keys; use \
-                 `deploy.resources.{path}` instead"
+struct Merger<'r, 'd> {
+    report: &'r mut Report<'d>,
+    /// Whether the legacy keys have no effect.
+    is_overridden: bool,
+}
+
+impl Merger<'_, '_> {
+    /// Returns the value of a limit that the legacy `key` or `path` in `deploy.resources` sets.
+    fn merge<T: PartialEq>(&mut self, legacy: Positioned<T>, deploy: Option<T>, key: &str, path: &str) -> Option<T> {
+        let Some((legacy, position)) = legacy else { return deploy };
+        match &deploy {
+            Some(deploy) if *deploy == legacy => {}
+            Some(_) => self.report.reject(
+                "limits.conflict",
+                &position,
+                format!("`{key}` and `deploy.resources.{path}` have different values; remove one of them"),
             ),
-        ),
+            None if self.is_overridden => self.report.warn(
+                "limits.overridden",
+                &position,
+                format!("`{key}` has no effect beside `deploy.resources`; set `reading: compose-up` to apply both"),
+            ),
+            None => return Some(legacy),
+        }
+        deploy
     }
 }

@@ -103,6 +103,7 @@ fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     }
     mounts::check_targets(report, draft);
     draft.container.expose = draft.exposed.to_spec(report, &draft.position);
+    draft.has_ports = !draft.ports.is_empty() || !draft.container.expose.is_empty();
     if draft.container.lacks_privileged_label() {
         let label = jaco_types::label::ALLOW_PRIVILEGED;
         report.reject(

@@ -1,6 +1,7 @@
 //! Tests the model with tables of compose snippets and their expected diagnostics.
 
 mod builds;
+mod compose_up;
 mod cross;
 mod hostile;
 mod key_table;

@@ -97,11 +97,12 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
     }
     if !is_external {
         if let Some((_, name_field)) = &name {
-            let text = "a network's `name` has no effect, because networks are private to their deployment; create \
-                        a shared network with `jaco network create`";
+            let text = "a network's `name` does not share it with other deployments; create a shared network with \
+                        `jaco network create`, and declare it as `external`";
             report.note("network.name", name_field, text);
         }
-        return (spec, name.map(|(name, _)| name));
+        let name = name.map(|(name, _)| name);
+        return (NetworkSpec { name: name.clone().filter(|_| report.is_compose_up), ..spec }, name);
     }
     if spec.internal || spec.fixed.is_some() {
         report.invalid(field, "an external network cannot set `internal` or `ipam`; remove those keys or `external`");

@@ -23,6 +23,8 @@ pub(crate) const MAX_ITEMS: usize = 2_000;
 /// `deploy.labels`).
 pub(crate) struct Report<'d> {
     diagnostics: &'d mut Diagnostics,
+    /// Whether the project is read in [`crate::ParsingMode::ComposeUp`].
+    pub(crate) is_compose_up: bool,
     service: Option<String>,
     /// The features that already have a note. Each feature gets only one.
     noted_features: BTreeSet<String>,
@@ -42,6 +44,7 @@ impl<'d> Report<'d> {
     pub(crate) fn new(diagnostics: &'d mut Diagnostics) -> Self {
         Report {
             diagnostics,
+            is_compose_up: false,
             service: None,
             noted_features: BTreeSet::new(),
             unused: false,

@@ -55,7 +55,7 @@ pub(super) struct Location {
 impl<'a> ProjectReader<'a> {
     pub(super) fn new(files: &'a dyn Files, parsing_mode: ParsingMode) -> ProjectReader<'a> {
         let mut interpolator = Interpolator::default();
-        interpolator.rejects_unset_mount_source = parsing_mode == ParsingMode::Compose;
+        interpolator.rejects_unset_mount_source = parsing_mode != ParsingMode::Earlier;
         ProjectReader {
             files,
             project_directory: String::new(),

@@ -35,7 +35,7 @@ fn parse(
     fallback_lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Vec<Variable>> {
     let mut text = text.to_vec();
-    if reader.parsing_mode == ParsingMode::Compose && !text.contains(&b'\n') {
+    if reader.parsing_mode != ParsingMode::Earlier && !text.contains(&b'\n') {
         text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
     let used = RefCell::new(&mut reader.interpolator.used);
@@ -148,7 +148,7 @@ fn inline_files(
         .map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
     // `model::build` reports a value that is neither a list nor a mapping.
     let Ok(explicit) = explicit else { return 0 };
-    let is_compose = reader.parsing_mode == ParsingMode::Compose;
+    let is_compose = reader.parsing_mode != ParsingMode::Earlier;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
     let mut merged = OrderedEntries::default();
     let mut copied_bytes = 0;

@@ -1,18 +1,21 @@
-//! Defines the two parsing modes for a project (`reading: compose` or `reading: earlier` in `jaco.yaml`), and the
-//! marker that records the mode in the compose YAML sent to the daemon.
+//! Defines the modes in which a project is read (`reading` in `jaco.yaml`), and the marker that records the mode in the
+//! compose YAML sent to the daemon.
 //!
-//! Deployments that predate the `compose` mode must not change unexpectedly, so `jaco apply` keeps the `earlier` mode
-//! for a deployment whose YAML has no marker.
+//! A deployment must not change unexpectedly, so `jaco apply` keeps the mode of its active revision. YAML without a
+//! marker is in the `earlier` mode.
 
 use crate::yaml::{Budget, Node, emit, load};
 
 /// The top-level key that marks a document parsed in `compose` mode. Only its presence matters, because its value may
 /// be redacted for some callers.
 pub(super) const MARKER: &str = "x-jaco-reading";
+const COMPOSE_UP_COMMENT: &str = "# x-jaco-reading: compose-up";
 
 /// A parsing mode for a project. `docs/reference/environment.md` lists the differences.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ParsingMode {
+    /// Like `Compose`, and the deployment also behaves as under `docker compose up`.
+    ComposeUp,
     /// Parse the project as Docker Compose does.
     #[default]
     Compose,
@@ -22,11 +25,12 @@ pub enum ParsingMode {
 
 impl ParsingMode {
     /// All parsing modes.
-    pub const ALL: [ParsingMode; 2] = [ParsingMode::Compose, ParsingMode::Earlier];
+    pub const ALL: [ParsingMode; 3] = [ParsingMode::ComposeUp, ParsingMode::Compose, ParsingMode::Earlier];
 
     /// Returns the name of the mode in `jaco.yaml`.
     pub fn as_str(self) -> &'static str {
         match self {
+            ParsingMode::ComposeUp => "compose-up",
             ParsingMode::Compose => "compose",
             ParsingMode::Earlier => "earlier",
         }
@@ -39,7 +43,9 @@ impl ParsingMode {
 
     /// Returns the mode recorded in a submitted compose document.
     pub fn of_text(compose_yaml: &str) -> ParsingMode {
-        if compose_yaml.lines().any(|line| line.trim_start_matches("# ").starts_with(MARKER)) {
+        if compose_yaml.lines().any(|line| line == COMPOSE_UP_COMMENT) {
+            ParsingMode::ComposeUp
+        } else if compose_yaml.lines().any(|line| line.trim_start_matches("# ").starts_with(MARKER)) {
             ParsingMode::Compose
         } else {
             ParsingMode::Earlier
@@ -49,9 +55,8 @@ impl ParsingMode {
 
 /// Returns the comment lines in which `jaco` records state for the next apply. They contain no secrets.
 pub fn client_comments(compose_yaml: &str) -> impl Iterator<Item = &str> {
-    compose_yaml
-        .lines()
-        .filter(|line| *line == format!("# {MARKER}: compose") || line.starts_with(EMPTY_COMMENT_PREFIX))
+    let is_marker = |line: &str| line == COMPOSE_UP_COMMENT || line == format!("# {MARKER}: compose");
+    compose_yaml.lines().filter(move |line| is_marker(line) || line.starts_with(EMPTY_COMMENT_PREFIX))
 }
 
 /// The prefix of the comment that records a missing directory, which is mounted empty.
@@ -76,4 +81,21 @@ pub fn with_mode_marker(compose_yaml: &str, modes_differ: bool) -> String {
     let at = tree.at.clone();
     tree.set(MARKER, &at, Node::string(ParsingMode::Compose.as_str(), &at));
     emit(&tree)
+}
+
+impl ParsingMode {
+    /// Returns the document with the marker of [`ParsingMode::ComposeUp`] if this is that mode, and otherwise without it.
+    /// A file may contain the marker because it was exported from a cluster.
+    pub(super) fn mark(self, compose_yaml: &str) -> String {
+        let lines = compose_yaml.split_inclusive('\n').filter(|line| line.trim_end() != COMPOSE_UP_COMMENT);
+        let text = String::from_iter(lines);
+        match self {
+            // A comment after the last line would add a newline to a block scalar there.
+            ParsingMode::ComposeUp if !text.ends_with('\n') => {
+                format!("{COMPOSE_UP_COMMENT}\n{}", text.trim_start_matches('\u{feff}'))
+            }
+            ParsingMode::ComposeUp => format!("{text}{COMPOSE_UP_COMMENT}\n"),
+            ParsingMode::Compose | ParsingMode::Earlier => text,
+        }
+    }
 }

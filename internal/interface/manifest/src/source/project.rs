@@ -151,7 +151,7 @@ fn files_and_variables(
         return Some((request.compose.clone(), variables));
     }
     let listed_files =
-        if request.parsing_mode == ParsingMode::Compose { variables::compose_files(&variables) } else { Vec::new() };
+        if request.parsing_mode != ParsingMode::Earlier { variables::compose_files(&variables) } else { Vec::new() };
     let listed_files: Vec<String> = listed_files.into_iter().map(|path| paths::join(directory, &path)).collect();
     if let Some(missing) = listed_files.iter().find(|path| !reader.files.exists(path)) {
         let message =
@@ -232,7 +232,7 @@ fn finish(
         values.for_each(|value| *value = project_directory::unmarked(value, &pwd_value));
     }
     let mut active = request.profiles.clone();
-    if request.parsing_mode == ParsingMode::Compose {
+    if request.parsing_mode != ParsingMode::Earlier {
         if active.is_empty() {
             active = variables::list(variables, variables::PROFILES, ",");
         }
@@ -249,7 +249,7 @@ fn finish(
         .filter(|(_, original_tree)| *original_tree == tree)
         .and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
-    let text = verbatim.unwrap_or_else(|| render::render(&tree));
+    let text = request.parsing_mode.mark(&verbatim.unwrap_or_else(|| render::render(&tree)));
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
         let cause = if copied_bytes > text.len() / 10 { environment::ENV_FILE_SIZE_HINT } else { "" };

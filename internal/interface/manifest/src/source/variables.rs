@@ -38,7 +38,7 @@ pub(super) fn collect(
     request: &ProjectRequest,
 ) -> Option<Variables> {
     let mut overrides = Variables::new();
-    if reader.parsing_mode == ParsingMode::Compose {
+    if reader.parsing_mode != ParsingMode::Earlier {
         overrides.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
     }
     let mut variables = Variables::new();

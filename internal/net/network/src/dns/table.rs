@@ -155,7 +155,13 @@ impl Zone {
         Zone { subnet, internal, services: Vec::new(), names: HashMap::new() }
     }
 
-    pub(crate) fn add<'a>(&mut self, service: Service, aliases: impl IntoIterator<Item = &'a String>) {
+    /// Each of the service's names also resolves with its deployment as a suffix, and with `network` if that is given.
+    pub(crate) fn add<'a>(
+        &mut self,
+        service: Service,
+        aliases: impl IntoIterator<Item = &'a String>,
+        network: Option<&str>,
+    ) {
         let service_names: BTreeSet<String> =
             aliases.into_iter().map(|alias| alias.to_ascii_lowercase()).chain([service.name.clone()]).collect();
         let replica_names = service.replicas.iter().enumerate().flat_map(|(position, replica)| {
@@ -165,7 +171,8 @@ impl Zone {
                 .map(move |name| (name, Some(position)))
         });
         for (name, replica) in service_names.into_iter().map(|name| (name, None)).chain(replica_names) {
-            for name in [format!("{name}.{}", service.deployment), name] {
+            let suffixes = BTreeSet::from_iter(network.into_iter().chain([service.deployment.as_str()]));
+            for name in suffixes.into_iter().map(|suffix| format!("{name}.{suffix}")).chain([name.clone()]) {
                 self.names.entry(name).or_default().push((self.services.len(), replica));
             }
         }

@@ -123,10 +123,11 @@ fn add_services(
                 replicas: replicas.iter().map(|desired| replica(input, suspect_or_lost, subnets, desired)).collect(),
             };
             let container = &service.container;
-            zone.add(
-                entry,
-                network.attachment.aliases.iter().chain(&container.container_name).chain(&container.hostname),
-            );
+            // Docker Compose numbers containers from 1.
+            let compose_name = (spec.is_compose_up && service.replicas == 1).then(|| format!("{}-{name}-1", spec.name));
+            let aliases = network.attachment.aliases.iter().chain(&container.container_name).chain(&container.hostname);
+            let suffix = spec.is_compose_up.then(|| spec.compose_network_name(&network.key).to_ascii_lowercase());
+            zone.add(entry, aliases.chain(&compose_name), suffix.as_deref());
         }
     }
 }

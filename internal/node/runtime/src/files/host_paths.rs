@@ -1,5 +1,5 @@
-//! Reports which bind mount sources exist on this node, so that the scheduler can choose a node that has them. Also
-//! creates a missing host path on first use, and records that use.
+//! Reports which bind mount sources and devices exist on this node, so that the scheduler can choose a node that has
+//! them. Also creates a missing host path on first use, and records that use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,11 +40,12 @@ impl Files {
         {
             return Ok(());
         }
-        let mut needs_check: BTreeMap<&String, bool> = BTreeMap::new();
+        let mut needs_check: BTreeMap<&str, bool> = BTreeMap::new();
         for (deployment, spec) in
             view.list::<Deployment>().filter_map(|deployment| Some((deployment, view.active_spec(&deployment.name)?)))
         {
-            for path in spec.services.values().flat_map(|service| spec.host_paths(service)) {
+            let paths_of = |service| spec.host_paths(service).map(String::as_str).chain(spec.device_paths(service));
+            for path in spec.services.values().flat_map(paths_of) {
                 let may_appear = spec.paths_to_make.contains(path)
                     && view.get::<HostPaths>(&key).is_some_and(|reported| reported.has(path) == Some(false))
                     && view.on_node::<jaco_types::ReplicaDesired>(self.node).any(|replica| {

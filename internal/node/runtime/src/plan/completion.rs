@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
+use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode};
 
 use super::{Facts, STABLE_UPTIME_MS, WantedReplica, restart_delay};
 use crate::engine::Container;
@@ -33,7 +33,7 @@ impl FinalState {
 pub enum ExitCause {
     /// The process exited on its own, so its exit code counts.
     Process,
-    /// A shutdown or power failure may have stopped it, so the exit code is meaningless.
+    /// A shutdown, a power failure or `docker stop` may have stopped it, so the exit code is meaningless.
     Shutdown,
     /// A signal from Docker stopped a task (a job run, or a replica whose completion another service awaits). Either a
     /// user requested that, or Docker is about to shut down.
@@ -44,8 +44,12 @@ impl ExitCause {
     /// Returns the cause, assuming that the container has exited.
     pub(super) fn of(wanted: &WantedReplica<'_>, container: &Container, facts: &Facts<'_>) -> Self {
         let has_custom_stop_signal = wanted.service.container.stop_signal.is_some();
-        if facts.signals.was_signaled_to_stop(container, has_custom_stop_signal) && wanted.is_task() {
+        let was_signaled = facts.signals.was_signaled_to_stop(container, has_custom_stop_signal);
+        if was_signaled && wanted.is_task() {
             return if facts.was_watched { ExitCause::Signal } else { ExitCause::Shutdown };
+        }
+        if was_signaled && wanted.service.restart == RestartMode::UnlessCompleted && container.exit_code == 0 {
+            return ExitCause::Shutdown;
         }
         let exited_while_unwatched = wanted.service.restart != RestartMode::Always
             && container.exit_code < MIN_SIGNAL_EXIT_CODE
@@ -59,6 +63,8 @@ impl ExitCause {
 pub struct RestartPolicy {
     mode: RestartMode,
     limits: RestartLimits,
+    /// Whether a run that has never been healthy keeps running when its health check fails.
+    pub(super) allows_slow_start: bool,
 }
 
 pub(super) fn milliseconds(time: Duration) -> u64 {
@@ -66,8 +72,12 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
 }
 
 impl RestartPolicy {
-    pub(super) fn of(service: &ServiceSpec) -> Self {
-        RestartPolicy { mode: service.restart, limits: service.restart_limits }
+    pub(super) fn of(wanted: &WantedReplica<'_>) -> Self {
+        let service = wanted.service;
+        // An `alive` probe asks for restarts, and has its own start period.
+        let has_alive_probe = service.container.probe.as_ref().is_some_and(|probe| probe.alive.is_some());
+        let allows_slow_start = wanted.deployment.is_compose_up && !has_alive_probe;
+        RestartPolicy { mode: service.restart, limits: service.restart_limits, allows_slow_start }
     }
 
     pub(super) fn is_success(self, exit_code: i64) -> bool {

@@ -137,6 +137,8 @@ pub struct ReplicaMemory {
     pub failed_steps: u32,
     /// The serving run, and the wall clock time at which it began serving.
     pub running_since: Option<(ContainerRun, u64)>,
+    /// The last run that was seen serving.
+    pub(super) served_run: Option<ContainerRun>,
     /// How long that run has been serving, for health verification.
     pub(super) serving_time: Stopwatch,
     /// The last run that was seen running and its uptime, for health verification.
@@ -182,6 +184,7 @@ impl ReplicaMemory {
             attempt: observed.attempt,
             failures: observed.failures,
             restart_count: observed.restart_count,
+            served_run: run.clone().filter(|_| is_running),
             verified_run: if is_running && observed.trial.is_none() { run.clone() } else { None },
             counted_run: if failed && !is_running { run } else { None },
             failed_run: failed.then(|| FailedRun::read(&observed.details)),
@@ -237,7 +240,7 @@ impl ReplicaMemory {
             self.record_serving(container, run, now);
             return;
         }
-        let unhealthy = container.state == ProcessState::Running && container.health == Some(Health::Unhealthy);
+        let unhealthy = self.has_turned_unhealthy(container);
         let has_exited = container.state == ProcessState::Exited && container.started_at_ms.is_some();
         if !(unhealthy || has_exited) || self.counted_run.as_ref() == Some(&run) {
             return;
@@ -287,6 +290,13 @@ impl ReplicaMemory {
         let delay = self.policy.delay_ms(self.failures);
         self.retry_at = Some(now.mono_ms + delay);
         self.next_attempt_ms = Some(now.wall_ms + delay);
+    }
+
+    /// Whether the container's health check has failed in a way that calls for a restart. A run that has never been healthy
+    /// may be busy with an installation or a migration, which a restart would interrupt again and again.
+    pub(super) fn has_turned_unhealthy(&self, container: &Container) -> bool {
+        let is_starting = self.policy.allows_slow_start && self.served_run != Some(ContainerRun::of(container));
+        container.state == ProcessState::Running && container.health == Some(Health::Unhealthy) && !is_starting
     }
 
     /// Records that the container is on a locked volume. Must be called before [`ReplicaMemory::update`], which clears the
@@ -341,6 +351,7 @@ impl ReplicaMemory {
         if self.running_since.as_ref().is_none_or(|(known_run, _)| *known_run != run) {
             self.serving_time = Stopwatch::since(since, now);
         }
+        self.served_run = Some(run.clone());
         self.running_since = Some((run, since));
         if now.wall_ms.saturating_sub(since) >= self.policy.window_ms() {
             self.failures = 0;

@@ -225,6 +225,14 @@ fn running_status(
     if current.state == ProcessState::Paused {
         return Status::with_message(ReplicaState::Degraded, "the container is paused");
     }
+    if current.health == Some(Health::Unhealthy) && !memory.has_turned_unhealthy(current) {
+        let details = [(AWAITS_HEALTH_DETAIL, "true"), ("health_output", &current.health_output)];
+        let text = "the health check has never passed; the container keeps running, because it may still be starting";
+        return Status {
+            details: details.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            ..Status::with_message(ReplicaState::Degraded, text)
+        };
+    }
     if current.health == Some(Health::Unhealthy) {
         return Status {
             details: failure_details(memory),

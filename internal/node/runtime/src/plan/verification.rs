@@ -9,7 +9,7 @@ use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, VerificationS
 
 use super::completion::milliseconds;
 use super::{ContainerRun, FinalState, ReplicaMemory, STABLE_UPTIME_MS, WantedReplica, World, is_serving};
-use crate::engine::Container;
+use crate::engine::{Container, Health};
 
 /// The minimum time that a container has after its start to pass its health check.
 const MIN_HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,7 +82,9 @@ pub(super) fn evaluate(
     }
     let uptime = memory.uptime.as_ref().filter(|(run, _)| *run == ContainerRun::of(current));
     let uptime_ms = uptime.map_or(0, |(_, stopwatch)| stopwatch.elapsed_ms(now));
-    Some(match verification_timeout(wanted.service).map(|timeout| milliseconds(timeout).saturating_sub(uptime_ms)) {
+    let is_unhealthy = current.health == Some(Health::Unhealthy) && memory.policy.allows_slow_start;
+    let timeout = verification_timeout(wanted.service).or(is_unhealthy.then_some(MIN_HEALTH_TIMEOUT));
+    Some(match timeout.map(|timeout| milliseconds(timeout).saturating_sub(uptime_ms)) {
         Some(0) => VerificationProgress::new(VerificationState::Failed, None),
         changes_in_ms => VerificationProgress::new(state, changes_in_ms),
     })

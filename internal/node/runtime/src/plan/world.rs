@@ -6,7 +6,7 @@ use jaco_types::{ReplicaId, SpecHash, label};
 
 use super::interruption::Interruption;
 use super::{ExitCause, Facts, NodeRecords, OLD_SUFFIX, ReplicaMemory, RestartPolicy, WantedReplica, is_serving};
-use crate::engine::{Container, Health, ProcessState};
+use crate::engine::{Container, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 
 /// All inputs of a plan.
@@ -66,9 +66,11 @@ impl<'a> World<'a> {
             let current = split(self, id).current;
             let needs_stop = wanted.desired.role == jaco_types::ReplicaRole::EndedRun
                 || self.facts.shutdown_since_ms.is_some()
-                || current.is_some_and(|current| must_restart(self, current));
+                || current
+                    .zip(self.memory.get(id))
+                    .is_some_and(|(current, memory)| must_restart(self, memory, current));
             let memory = self.memory.entry(id.clone()).or_default();
-            memory.policy = RestartPolicy::of(wanted.service);
+            memory.policy = RestartPolicy::of(wanted);
             memory.sync_generation(wanted.desired);
             if let Some(current) = current {
                 // The guard (the watchdog for exclusive containers) may have stopped the container before this loop
@@ -179,9 +181,10 @@ fn is_connected(wanted: &WantedReplica<'_>, container: &Container) -> bool {
 
 /// Whether a running container must be restarted: it is unhealthy, its volume is being copied, or the namespace that it
 /// shares was replaced.
-pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
-    let unhealthy = container.health == Some(Health::Unhealthy) && container.state == ProcessState::Running;
-    unhealthy || has_stale_namespace(world, container) || world.facts.is_on_locked_volume(container)
+pub(crate) fn must_restart(world: &World<'_>, memory: &ReplicaMemory, container: &Container) -> bool {
+    memory.has_turned_unhealthy(container)
+        || has_stale_namespace(world, container)
+        || world.facts.is_on_locked_volume(container)
 }
 
 /// Whether the container that owns a shared namespace was restarted after this container started. The restart created a

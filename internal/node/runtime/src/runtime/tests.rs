@@ -4,6 +4,7 @@
 mod anonymous_data;
 mod cleanup;
 mod commands;
+mod compose_up;
 mod conversions;
 mod copies;
 mod data;

@@ -7,7 +7,7 @@ use crate::{Node, ParsingMode};
 fn both(mut case: Case, path: &str) -> [String; 2] {
     case.request.current_dir = Some("/home/me/shop".to_owned());
     case.request.project_name = Some("shop".to_owned());
-    ParsingMode::ALL.map(|mode| {
+    [ParsingMode::Compose, ParsingMode::Earlier].map(|mode| {
         case.request.parsing_mode = mode;
         let project = match case.read() {
             Ok(project) => project,
@@ -104,4 +104,21 @@ fn a_mistyped_profile_or_file_list_is_reported() {
     assert_eq!(diagnostics[0].message, "no service has the profile `debgu`");
     let errors = web("", &[(".env", "COMPOSE_FILE=compose.yaml,b.yaml")]).errors();
     assert!(errors[1].starts_with("COMPOSE_FILE lists `compose.yaml,b.yaml`"), "{errors:?}");
+}
+
+#[test]
+fn the_daemon_reads_the_mode_from_the_text_and_a_marker_in_the_file_does_not_count() {
+    let service = "services:\n  web:\n    image: a\n    user: |\n      root";
+    for text in [service.to_owned(), format!("{service}\n"), format!("# x-jaco-reading: compose-up\n{service}\n")] {
+        for parsing_mode in ParsingMode::ALL {
+            let files = crate::MapFiles::new([("jaco.yaml", "deployment: shop"), ("compose.yaml", &text)]);
+            let request =
+                crate::ProjectRequest { jaco_path: Some("jaco.yaml".into()), parsing_mode, ..Default::default() };
+            let checked = crate::check(&files, &request, &Default::default());
+            let sent = checked.project.unwrap().compose_yaml;
+            let spec = crate::resolve("deployment: shop", &sent, &Default::default(), &Default::default()).spec;
+            assert_eq!(spec, checked.resolution.spec, "{sent}");
+            assert_eq!(spec.unwrap().is_compose_up, parsing_mode == ParsingMode::ComposeUp, "{sent}");
+        }
+    }
 }

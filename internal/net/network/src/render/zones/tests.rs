@@ -49,3 +49,17 @@ fn cached_zones_equal_fresh_ones_after_any_record_change() {
         });
     }
 }
+
+#[test]
+fn docker_composes_names_resolve_only_with_compose_up() {
+    for is_compose_up in [true, false] {
+        let cluster = TestCluster::new(1, "10.244.0.0/16");
+        let web = service(1, r#"{"networks": {"back": {"aliases": ["www"]}}}"#);
+        cluster.run(DeploymentSpec { is_compose_up, ..deployment_spec("shop", [("web", web)]) });
+        let zones = update(&mut Zones::default(), &cluster.view()).into_values().collect();
+        let client = crate::dns::table::Client { zones, ..Default::default() };
+        for name in ["web.shop_back", "www.shop_back", "shop-web-1", "shop-web-1.shop_back"] {
+            assert_eq!(client.resolve(name).map(|targets| targets.len()), is_compose_up.then_some(1), "{name}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests the scheduling that `reading: compose-up` changes.
+
+use super::*;
+
+fn up<const N: usize>(name: &str, services: [(&str, ServiceSpec); N]) -> DeploymentSpec {
+    DeploymentSpec { is_compose_up: true, ..spec(name, services) }
+}
+
+fn with_container(replicas: u32, json: &str) -> ServiceSpec {
+    ServiceSpec { container: serde_json::from_str(json).unwrap(), ..service(replicas) }
+}
+
+fn on_socket(mut service: ServiceSpec) -> ServiceSpec {
+    let (source, target) = ("/var/run/docker.sock".to_owned(), "/socket".to_owned());
+    let mount = Mount::Bind { source, target, read_only: false, create_host_path: false, propagation: None };
+    service.container.mounts.push(mount);
+    managed(service)
+}
+
+fn managed(service: ServiceSpec) -> ServiceSpec {
+    ServiceSpec { shares_engine: true, ..service }
+}
+
+fn hosts_of(world: &World, deployments: &[&str]) -> String {
+    let hosts = deployments.iter().flat_map(|name| world.replicas(name)).map(|replica| replica.hostname.to_string());
+    hosts.collect()
+}
+
+#[test]
+fn the_mode_needs_every_node_to_support_it() {
+    let error = World::new(&["a"]).try_apply(up("shop", [("web", service(1))])).unwrap_err();
+    assert!(error.code == ErrorCode::VersionIncompatible && error.message.contains("compose-up"), "{error}");
+}
+
+#[test]
+fn an_optional_dependency_is_awaited_until_it_fails() {
+    use DependencyCondition::{Completed, Healthy};
+    for (condition, state, code) in [
+        (Completed, ReplicaState::Completed, None),
+        (Completed, ReplicaState::Failed, Some(ErrorCode::RestartExhausted)),
+        (Healthy, ReplicaState::Running, None),
+        (Healthy, ReplicaState::Degraded, None),
+        (Healthy, ReplicaState::Pending, Some(ErrorCode::ImagePullFailed)),
+    ] {
+        let world = World::current(&["a"]);
+        world.apply(up("shop", [("db", service(1)), ("web", with_dependency(service(1), "db", condition, false))]));
+        world.plan_once();
+        world.observe("shop-db-0", ReplicaState::Pulling, None);
+        world.plan_once();
+        assert_eq!(world.replica("shop-web-0").waiting_on, [service_name("db")]);
+        world.observe("shop-db-0", state, code);
+        world.plan_once();
+        assert_eq!(world.replica("shop-web-0").waiting_on, [], "{condition:?} {state:?}");
+    }
+}
+
+#[test]
+fn replicas_go_only_to_nodes_with_their_devices() {
+    let gpus = |count| format!(r#"{{"device_requests": [{{"count": {count}, "capabilities": [["gpu"]]}}]}}"#);
+    let zigbee = r#"{"devices": [{"host": "/dev/ttyUSB0", "container": "/dev/ttyUSB0", "permissions": "rw"}]}"#;
+    for (service, expected) in [
+        (with_container(2, &gpus(-1)), "bc"),
+        (with_container(2, &gpus(2)), "cc"),
+        (with_placement(with_container(1, &gpus(1)), Placement::Global), "bc"),
+        (with_container(2, zigbee), "bb"),
+        (with_container(1, &gpus(3)), ""),
+    ] {
+        let world = World::current(&["a", "b", "c"]);
+        for (name, present) in [("a", ""), ("b", "/dev/nvidia0 /dev/ttyUSB0"), ("c", "/dev/nvidia0 /dev/nvidia1")] {
+            let paths = ["/dev/nvidia0", "/dev/nvidia1", "/dev/nvidia2", "/dev/ttyUSB0"];
+            let exists = paths.map(|path| (store_key(path), present.contains(path))).into();
+            world.put(HostPaths { node: node_id(name), exists, compose_projects: Default::default() });
+        }
+        world.apply(up("shop", [("model", service)]));
+        world.settle();
+        assert_eq!(hosts_of(&world, &["shop"]), expected);
+        if expected.is_empty() {
+            let message = &world.deployment("shop").status_details["message"];
+            assert_eq!(message, "the GPU or device /dev/nvidia2 does not exist on a,b,c");
+        }
+    }
+}
+
+#[test]
+fn a_proxy_and_its_backends_share_a_node_and_fail_over_together() {
+    let world = World::current(&["a", "b", "c"]);
+    world.apply(up("shop", [("proxy", on_socket(service(1))), ("web", managed(service(2))), ("worker", service(2))]));
+    world.settle();
+    assert_eq!(hosts_of(&world, &["shop"]), "aaabc");
+    world.set_node("a", NodeState::Down);
+    world.settle();
+    assert_eq!(hosts_of(&world, &["shop"]), "bbbbc");
+}
+
+#[test]
+fn backends_follow_the_proxy_of_another_deployment_and_it_follows_those_with_data() {
+    let world = World::current(&["a", "b", "c"]);
+    let edge = NetworkName::new("edge").unwrap();
+    world.commit(intent::create_network(&world.view(), &edge, "local").unwrap()).unwrap();
+    let on_edge = |replicas| with_container(replicas, r#"{"networks": {"edge": {"external": "edge"}}}"#);
+    let deploy = |name, service| {
+        world.apply(up(name, [("main", service)]));
+        world.settle();
+    };
+    deploy("proxy", on_socket(on_edge(1)));
+    deploy("shop", managed(on_edge(2)));
+    assert_eq!(hosts_of(&world, &["proxy", "shop"]), "aaa");
+    world.set_node("a", NodeState::Down);
+    world.settle();
+    assert_eq!(hosts_of(&world, &["proxy", "shop"]), "bbb");
+
+    deploy("wiki", managed(with_volume(on_edge(1))));
+    world.set_node("b", NodeState::Down);
+    world.settle();
+    world.set_node("b", NodeState::Ready);
+    world.settle();
+    assert_eq!(hosts_of(&world, &["proxy", "shop", "wiki"]), "bbbb");
+}

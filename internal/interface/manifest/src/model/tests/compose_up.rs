@@ -1,0 +1,51 @@
+//! Tests what `reading: compose-up` changes in the spec.
+
+use jaco_types::{DeploymentSpec, RestartMode};
+
+use super::{Options, build_with, lines, tags, with_web};
+
+const SOCKET: &str = "volumes: ['/var/run/docker.sock:/var/run/docker.sock']";
+
+/// Returns the spec and the diagnostic tags.
+pub(super) fn up_with(jaco: &str, compose: &str) -> (DeploymentSpec, Vec<String>) {
+    let jaco = format!("deployment: shop\nreading: compose-up\n{jaco}");
+    let (spec, diagnostics) = build_with(&jaco, compose, &Options::default());
+    (spec.unwrap_or_else(|| panic!("{}", lines(&diagnostics))), Vec::from_iter(tags(&diagnostics)))
+}
+
+#[test]
+fn only_a_service_without_restart_routes_and_ports_may_complete() {
+    let restart = |jaco, keys| up_with(jaco, &with_web(keys)).0.services["web"].restart;
+    assert_eq!(restart("", ""), RestartMode::UnlessCompleted);
+    for keys in ["restart: always", "expose: [80]", "ports: [80]", "ports: ['8080:80']\nnetwork_mode: host"] {
+        assert_eq!(restart("", keys), RestartMode::Always, "{keys}");
+    }
+    assert_eq!(restart("routes: [{domain: a.test, service: web, port: 80}]", ""), RestartMode::Always);
+    assert_eq!(super::web("").restart, RestartMode::Always);
+}
+
+#[test]
+fn legacy_limits_apply_beside_deploy_resources() {
+    let keys = "cpuset: '0'\ncpu_shares: 512\ncpus: 2\ndeploy: {resources: {limits: {memory: 1k}}}";
+    let (spec, tags) = up_with("", &with_web(keys));
+    let limits = &spec.services["web"].container.resources;
+    assert_eq!((limits.cpuset.as_deref(), limits.cpu_shares), (Some("0"), Some(512)));
+    assert_eq!((limits.nano_cpus, limits.memory, tags.len()), (Some(2_000_000_000), Some(1024), 0));
+    assert_eq!(super::web(keys).container.resources.cpuset, None);
+}
+
+#[test]
+fn a_program_on_the_docker_socket_manages_the_labeled_services_or_else_all() {
+    let managed = |proxy: &str, web: &str| {
+        let compose = format!("services: {{proxy: {{image: a, {proxy}}}, web: {{image: a, {web}}}, db: {{image: a}}}}");
+        let (spec, tags) = up_with("", &compose);
+        let names = spec.services.iter().filter(|(_, service)| service.shares_engine).map(|(name, _)| name.to_string());
+        Vec::from_iter(names.chain(tags.into_iter().filter(|tag| tag.contains("labels")))).join(" ")
+    };
+    let label = "labels: {traefik.enable: 'true'}";
+    assert_eq!(managed(SOCKET, label), "proxy web note:labels.proxy");
+    assert_eq!(managed(SOCKET, ""), "db proxy web note:labels.proxy");
+    assert_eq!(managed(&format!("{SOCKET}, deploy: {{mode: global}}"), ""), "proxy");
+    assert_eq!(managed("", label), "web note:labels.proxy_elsewhere");
+    assert_eq!(managed("", "labels: {traefik.enable: 'false'}"), "");
+}
