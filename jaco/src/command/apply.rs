@@ -232,7 +232,7 @@ async fn request(
     if !surveyed.errors.is_empty() {
         return Err(Failure::Errors(surveyed.errors));
     }
-    surveyed.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
+    surveyed.warnings.iter().for_each(|text| invocation.warn(&one_line(text)));
     for path in &surveyed.missing {
         // Fail if the directory existed at the last apply. Otherwise, skipping the step that generates it, such as a
         // site build, would replace its content with an empty directory.

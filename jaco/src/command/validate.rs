@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use jaco_types::UserError;
+use jaco_manifest::ParsingMode;
+use jaco_project::{ProjectScan, ScannedPath};
+use jaco_types::{ErrorCode, UserError};
 use serde::Serialize;
 
 use super::print_remarks;
 use crate::failure::Failure;
-use crate::files::manifest::{read, read_compose};
+use crate::files::builds;
+use crate::files::manifest::{Texts, read, read_compose};
 use crate::files::paths::{MOUNTED_EMPTY, PathChoices, missing_path_error, scan_paths};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
@@ -73,25 +76,24 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let only_compose = !files.has_paths() && !files.compose.is_empty();
     let read = if only_compose { read_compose } else { read };
     let mut manifest = read(&files, invocation.environment());
-    if !manifest.errors.is_empty() && !manifest.is_mode_explicit && files.reading.is_none() {
-        // Try again in the parsing mode of earlier JACO releases (`--reading earlier`). The files may be valid in that
-        // mode, and only the cluster records which mode a deployment uses.
-        files.reading = Some(jaco_manifest::ParsingMode::Earlier);
-        let mut earlier = read(&files, invocation.environment());
-        if earlier.errors.is_empty() {
+    if !manifest.errors.is_empty() && !manifest.is_mode_explicit && files.reading.is_none() && !files.strict {
+        // The files may be valid in an older mode, and only the cluster records which mode a deployment uses.
+        let mut older = [ParsingMode::Compose, ParsingMode::Earlier].into_iter().map(|mode| {
+            files.reading = Some(mode);
+            read(&files, invocation.environment())
+        });
+        if let Some(mut valid) = older.find(|older| older.errors.is_empty()) {
             let warning = |error: &UserError| {
                 Remark::plain("warning", format!("a new deployment would be rejected: {}", error.message))
             };
-            earlier.remarks.extend(manifest.errors.iter().map(warning));
-            manifest = earlier;
+            valid.remarks.extend(manifest.errors.iter().map(warning));
+            manifest = valid;
         }
     }
     // Files such as certificates are often created after validation, so problems with them are only warnings here.
-    let paths = manifest.texts.as_ref().map(|texts| scan_paths(texts, PathChoices::default(), Vec::new));
-    let paths = paths.unwrap_or_default();
-    for problem in
-        paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing_path_error(path, MOUNTED_EMPTY)))
-    {
+    let (problems, warnings) = manifest.texts.as_ref().map(|texts| check_files(texts, invocation)).unwrap_or_default();
+    manifest.remarks.extend(warnings.into_iter().map(|text| Remark::plain("warning", text)));
+    for problem in problems {
         if files.strict {
             manifest.errors.push(problem);
         } else {
@@ -116,4 +118,19 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         print_remarks(invocation, &manifest.remarks);
     }
     if manifest.errors.is_empty() { Ok(()) } else { Err(Failure::Errors(manifest.errors)) }
+}
+
+/// Returns what would stop a first apply in the files that the project mounts and builds, and the warnings about them.
+fn check_files(texts: &Texts, invocation: &Invocation<'_>) -> (Vec<UserError>, Vec<String>) {
+    let ProjectScan { mut errors, missing, paths, warnings, .. } = scan_paths(texts, PathChoices::default(), Vec::new);
+    errors.extend(missing.iter().map(|path| missing_path_error(path, MOUNTED_EMPTY)));
+    for (path, scanned) in paths {
+        if let ScannedPath::LiveData(reason) = scanned {
+            let text =
+                format!("{path}: {reason}; the first apply requires `--copy-data {path}` or `--empty-data {path}`");
+            errors.push(UserError::new(ErrorCode::ProjectFileInvalid, text).with("path", path));
+        }
+    }
+    errors.extend(builds::check(texts, invocation).err());
+    (errors, warnings)
 }

@@ -53,6 +53,20 @@ struct FinishedBuild {
     local: Option<LocalImage>,
 }
 
+fn digest_cache(invocation: &Invocation<'_>) -> Option<PathBuf> {
+    let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("jaco/contexts"))
+}
+
+/// Reads what an apply without flags would read for the project's builds.
+pub fn check(texts: &Texts, invocation: &Invocation<'_>) -> Result<(), UserError> {
+    let Some(project) = texts.project() else { return Ok(()) };
+    let options = BuildOptions { cache: digest_cache(invocation), ..BuildOptions::default() };
+    let built = contexts(project, &options)?;
+    let mut builds = built.keys().filter_map(|name| project.spec.services.get(name)?.build.as_deref());
+    builds.try_for_each(|build| jaco_project::build_secrets(project, build, &options).map(drop))
+}
+
 impl Builds {
     /// Reads the build contexts. If `--build` was passed, this includes services that also have an `image`.
     pub async fn read(
@@ -61,13 +75,7 @@ impl Builds {
         allow_outside: bool,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        let choices = BuildOptions {
-            all: requested.is_some(),
-            allow_outside,
-            cache: cache.map(|cache| cache.join("jaco/contexts")),
-        };
+        let choices = BuildOptions { all: requested.is_some(), allow_outside, cache: digest_cache(invocation) };
         let builds = in_thread(move || {
             let found = texts.project().map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();

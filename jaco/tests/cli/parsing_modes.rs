@@ -228,3 +228,47 @@ fn preview_of_invalid_files_reports_their_errors() {
         assert!(shop.fake.script.applied.lock().unwrap().is_none());
     }
 }
+
+#[test]
+fn validate_warns_about_what_apply_would_reject_and_fails_with_strict() {
+    let many_patterns = "a\n".repeat(10_001);
+    let misspelled = "services: {web: {image: a}, worker: {image: a, profiles: [jobs], comand: a}}";
+    for (files, expected) in [
+        (&[("compose.yaml", "services: {web: {build: ./site}}")][..], "./site: no such file"),
+        (
+            &[("compose.yaml", "services: {web: {build: .}}"), ("Dockerfile", ""), (".dockerignore", &many_patterns)],
+            ".dockerignore exceeds the limit of 10000 lines",
+        ),
+        (
+            &[
+                ("compose.yaml", "services: {db: {image: a, volumes: [./d:/d]}}"),
+                (".git/a", ""),
+                (".gitignore", "d"),
+                ("d/a", ""),
+            ],
+            "--copy-data ./d",
+        ),
+        (&[("compose.yaml", misspelled), PROFILED[1]], "unknown key `comand`"),
+    ] {
+        for (flags, code) in [(&["validate"][..], 0), (&["validate", "--strict"], 3)] {
+            let end = Shop::with(files).jaco(flags, &[]);
+            assert!(end.code == code && end.stderr.contains(expected), "{end:?}");
+        }
+    }
+}
+
+#[test]
+fn only_a_new_deployment_or_an_explicit_choice_gets_compose_up() {
+    let is_up = |sent: Sent| sent.compose.ends_with("# x-jaco-reading: compose-up\n");
+    let old = Shop::with(&[("compose.yaml", "services: {web: {image: a}}\n")]);
+    assert!(!is_up(old.apply(&[], &[])), "the cluster lacks the mode");
+    let end = old.jaco(&["apply", "--reading", "compose-up"], &[]);
+    assert!(end.code != 0 && end.stderr.contains("upgrade all nodes"), "{end:?}");
+    *old.fake.script.feature_level.lock().unwrap() = jaco_types::ClusterMeta::COMPOSE_UP_LEVEL;
+    assert!(!is_up(old.apply(&[], &[])), "the cluster was upgraded");
+    assert!(is_up(old.apply(&["-p", "new"], &[])));
+    assert!(is_up(old.apply(&["--reading", "compose-up"], &[])));
+    assert!(is_up(old.apply(&[], &[])));
+    assert!(!is_up(old.apply(&["--reading", "compose"], &[])));
+    assert!(!is_up(old.apply(&[], &[])));
+}

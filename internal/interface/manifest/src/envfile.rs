@@ -79,23 +79,12 @@ pub(crate) fn parse_with_fallback(
         return Err(vec![too_large(&at(1))]);
     }
     let text = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text);
-    let is_utf8 = std::str::from_utf8(text).is_ok();
+    // Under Docker Compose too, invalid UTF-8 reaches the container as U+FFFD.
     let text = String::from_utf8_lossy(text).replace("\r\n", "\n");
     let result = match format {
         Format::Dotenv => reader::dotenv(&text, override_lookup, fallback_lookup),
         Format::Raw => reader::raw(&text),
     };
-    // Invalid UTF-8 is harmless in comments.
-    let result = result.and_then(|file| {
-        let is_garbled = |variable: &&Variable| variable.value.as_ref().is_some_and(|value| value.contains('\u{FFFD}'));
-        if is_utf8 {
-            return Ok(file);
-        }
-        match file.variables.iter().find(is_garbled).map(|variable| variable.line) {
-            Some(line) => Err(vec![reader::Problem { line, message: Some("the file is not valid UTF-8".to_owned()) }]),
-            None => Ok(file),
-        }
-    });
     result.map_err(|problems| {
         let report = |problem: reader::Problem| match problem.message {
             Some(message) => Diagnostic::new(Severity::Error, ErrorCode::ParseFailed, message).at(&at(problem.line)),

@@ -70,6 +70,15 @@ impl Interpolator {
                 if !scalar.text.contains('$') {
                     return;
                 }
+                // A shell always sets `HOME`. `~` names the same directory, and does not change with the user.
+                let below_home = ["$HOME/", "${HOME}/"].iter().find_map(|start| scalar.text.strip_prefix(start));
+                if let Some(rest) =
+                    below_home.filter(|_| self.rejects_unset_mount_source && !variables.contains_key("HOME"))
+                    && mounting_service(path).is_some()
+                {
+                    self.used.insert("HOME".to_owned());
+                    scalar.text = format!("~/{rest}");
+                }
                 match self.expand(&scalar.text, variables, path) {
                     Ok(expanded) => {
                         if self.rejects_unset_mount_source
@@ -139,6 +148,14 @@ impl Interpolator {
     }
 }
 
+/// Returns the service if the value at `path` starts with the source of a mount.
+fn mounting_service(path: &[String]) -> Option<&str> {
+    match Vec::from_iter(path.iter().map(String::as_str))[..] {
+        ["services", service, "volumes", _] | ["services", service, "volumes", _, "source"] => Some(service),
+        _ => None,
+    }
+}
+
 /// Returns an error for a mount such as `${DATA}/etc:/config` with `DATA` unset, which would mount the node's `/etc`.
 fn unset_source_error(
     text: &str,
@@ -146,10 +163,7 @@ fn unset_source_error(
     path: &[String],
     suggested_env_file: &str,
 ) -> Option<Diagnostic> {
-    let keys: Vec<&str> = path.iter().map(String::as_str).collect();
-    let (["services", service, "volumes", _] | ["services", service, "volumes", _, "source"]) = keys.as_slice() else {
-        return None;
-    };
+    let service = mounting_service(path)?;
     let begins_with =
         |name: &&String| [format!("${{{name}}}/"), format!("${name}/")].iter().any(|start| text.starts_with(start));
     let name = expanded.unset.iter().find(begins_with)?;
@@ -159,7 +173,7 @@ fn unset_source_error(
         quote(name),
         quote(suggested_env_file)
     );
-    let mut error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).service(*service);
+    let mut error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).service(service);
     error.details.insert("variable".to_owned(), name.clone());
     Some(error)
 }

@@ -42,6 +42,8 @@ pub struct JacoFile {
     pub environment: Option<(String, Position)>,
     /// Whether the project is read in [`ParsingMode::ComposeUp`].
     pub(crate) is_compose_up: bool,
+    /// Whether services may be privileged without the label `jaco.io/allow-privileged`.
+    pub(crate) allows_privileged: bool,
     /// The contact email address for ACME certificate requests.
     pub acme_email: Option<String>,
     /// The routes, in file order.
@@ -91,6 +93,7 @@ static FILE: Table = Table {
         key("sandboxes"),
         key("reading"),
         key("shell_variables"),
+        key("allow_privileged"),
     ],
 };
 
@@ -130,6 +133,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             }
             // The client has already applied this key.
             "shell_variables" => _ = on_off(&mut report, &value),
+            "allow_privileged" => file.allows_privileged = on_off(&mut report, &value).unwrap_or_default(),
             "routes" => routes = Some(value),
             "sandboxes" => sandboxes = Some(value),
             _ => file.services = services::read(&mut report, &value),

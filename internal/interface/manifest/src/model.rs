@@ -16,6 +16,7 @@ mod ipam;
 mod lifecycle;
 mod limits;
 mod managed;
+mod models;
 mod mounts;
 mod node_rules;
 mod ports;
@@ -78,6 +79,8 @@ pub fn build(
     let mut sections = Sections::read(&mut report, &root);
     sections.note_ignored_name(&mut report, jaco);
     sections.override_services(&mut report, jaco);
+    sections.check_privileged(&mut report, jaco);
+    sections.resolve_container_names(&mut report);
     let networks = sections.networks(&mut report);
     let volumes = sections.volumes(&mut report);
     let used = sections.drafts.values().flat_map(|service_entry| service_entry.draft.secrets.clone()).collect();
@@ -223,9 +226,11 @@ impl<'a> Sections<'a> {
             match key {
                 "services" => {
                     has_services = !value.is_unset();
-                    sections.drafts = services(report, &value, root.node.get("secrets"));
+                    sections.drafts = services(report, &value, root.node);
                 }
                 "name" => sections.name = Some(value),
+                // Read together with the services.
+                "models" => {}
                 "networks" => sections.networks = Some(value),
                 "volumes" => sections.volumes = Some(value),
                 _ => sections.secrets.push((key, value)),
@@ -299,6 +304,38 @@ impl<'a> Sections<'a> {
         }
     }
 
+    /// Requires the user's consent to privileged services. The spec records it as a label.
+    fn check_privileged(&mut self, report: &mut Report<'_>, jaco: &JacoFile) {
+        let label = jaco_types::label::ALLOW_PRIVILEGED;
+        for (name, service) in self.drafts.iter_mut().filter(|(_, own)| own.draft.container.lacks_privileged_label()) {
+            if jaco.allows_privileged {
+                service.draft.container.labels.insert(label.to_owned(), "true".to_owned());
+                continue;
+            }
+            let text = format!(
+                "`privileged` and `security_opt` can give the service control of its node; to allow that, set \
+                 `allow_privileged: true` in jaco.yaml, or the label `{label}` with the value \"true\""
+            );
+            report.set_service(Some(name.as_str()));
+            report.reject("privileged.label", &service.draft.position, text);
+        }
+        report.set_service(None);
+    }
+
+    /// Resolves each `network_mode: container:<name>` to the service with that `container_name`.
+    fn resolve_container_names(&mut self, report: &mut Report<'_>) {
+        let named = self
+            .drafts
+            .iter()
+            .filter_map(|(name, own)| Some((own.draft.container.container_name.clone()?, name.clone())));
+        let services = BTreeMap::from_iter(named);
+        for (name, service) in &mut self.drafts {
+            report.set_service(Some(name.as_str()));
+            connect::join_container(report, &mut service.draft, &services);
+        }
+        report.set_service(None);
+    }
+
     /// Attaches services without networks to the implicit `default` network, and parses the networks that services use.
     fn networks(&mut self, report: &mut Report<'_>) -> BTreeMap<NetworkName, jaco_types::NetworkSpec> {
         let mut used: BTreeMap<NetworkName, Vec<FieldPosition>> = BTreeMap::new();
@@ -323,7 +360,7 @@ impl<'a> Sections<'a> {
         for (name, service) in &mut self.drafts {
             report.set_service(Some(name.as_str()));
             connect::check_network_mode(report, &mut service.draft);
-            ipam::check_addresses(report, &service.draft, &networks, &mut addresses);
+            ipam::check_addresses(report, &mut service.draft, &networks, &mut addresses);
             for (key, attachment) in &mut service.draft.container.networks {
                 attachment.external = networks.get(key).and_then(|network| network.external.clone());
             }
@@ -369,7 +406,12 @@ impl<'a> Sections<'a> {
     }
 
     /// Parses the volumes that services mount.
-    fn volumes(&self, report: &mut Report<'_>) -> BTreeMap<jaco_types::VolumeName, jaco_types::VolumeSpec> {
+    fn volumes(&mut self, report: &mut Report<'_>) -> BTreeMap<jaco_types::VolumeName, jaco_types::VolumeSpec> {
+        if let Some(volumes) = &self.volumes {
+            self.drafts
+                .values_mut()
+                .for_each(|service| mounts::inline_relative_devices(volumes.node, &mut service.draft));
+        }
         let mut used: BTreeMap<_, Vec<FieldPosition>> = BTreeMap::new();
         for service in self.drafts.values() {
             for (volume, position) in &service.draft.volumes {
@@ -380,11 +422,7 @@ impl<'a> Sections<'a> {
     }
 }
 
-fn services(
-    report: &mut Report<'_>,
-    field: &Field<'_>,
-    secrets: Option<&Node>,
-) -> BTreeMap<ServiceName, ServiceWithOverrides> {
+fn services(report: &mut Report<'_>, field: &Field<'_>, root: &Node) -> BTreeMap<ServiceName, ServiceWithOverrides> {
     let mut drafts = BTreeMap::new();
     let entries = report.entries(field);
     if entries.len() > MAX_SERVICES {
@@ -396,7 +434,8 @@ fn services(
         match ServiceName::new(entry.key.as_str()) {
             Ok(name) => {
                 report.set_service(Some(&entry.key));
-                let draft = service::read(report, &child, secrets);
+                let mut draft = service::read(report, &child, root.get("secrets"));
+                models::read(report, &child, root.get("models"), &mut draft.container);
                 drafts.insert(name, ServiceWithOverrides::new(draft));
                 report.set_service(None);
             }

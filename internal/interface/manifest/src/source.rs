@@ -21,6 +21,8 @@ mod project_directory;
 mod render;
 mod request;
 mod sandboxes;
+mod seccomp;
+mod shared_env;
 mod variables;
 
 #[cfg(test)]
@@ -28,6 +30,7 @@ mod tests;
 
 pub use files::{Disk, Files, MapFiles, ReadError};
 pub use parsing_mode::{ParsingMode, client_comments, empty_comment, with_mode_marker};
+pub(crate) use paths::normalize;
 pub(crate) use paths::rebased;
 pub(crate) use project::read;
 pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, read_project};

@@ -156,7 +156,7 @@ mod tests {
             Representation::EmptiedVolume => "empty".to_owned(),
             _ => format!("{} file", path.files),
         }));
-        got.extend(found.warning);
+        got.extend(found.warnings);
         for files in contexts(project, &BuildOptions::default()).map_err(|error| error.message)?.into_values() {
             got.extend(files.context.unwrap().entries.iter().map(|entry| entry.path.clone()).chain(files.warning));
         }

@@ -169,7 +169,7 @@ impl Reader<'_> {
         let name = dockerfile.and_then(|dockerfile| dockerfile.name);
         let text = dockerfile.map(|dockerfile| &dockerfile.text);
         let unreadable = |error| invalid(path, Problem::UnreadableContext(error));
-        let rules = rules(root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
+        let rules = rules(path, root, name.map(|name| root.join(name)).as_deref())?;
         let is_secret = |file: &Path| self.secret_files.contains(file) || self.dirs.excludes(file);
         let listing = Listing::of(root, &rules, is_secret).map_err(unreadable)?;
         check_size(path, &listing, text.map_or(0, Vec::len) as u64)?;

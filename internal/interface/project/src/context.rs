@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::digests::Digests;
 use crate::dockerignore::DockerIgnore;
+use crate::error::{ProjectError, invalid};
 
 /// A local build context.
 #[derive(Debug)]
@@ -42,16 +43,17 @@ pub(crate) struct Listing {
 
 /// Returns the ignore rules for a context. A file next to the Dockerfile, such as `web.Dockerfile.dockerignore`,
 /// replaces the one in the context root.
-pub(crate) fn rules(root: &Path, dockerfile: Option<&Path>) -> io::Result<DockerIgnore> {
+pub(crate) fn rules(context: &str, root: &Path, dockerfile: Option<&Path>) -> Result<DockerIgnore, ProjectError> {
     let dockerfile_ignore_file = dockerfile.map(|dockerfile| dockerfile.with_added_extension("dockerignore"));
     for file in dockerfile_ignore_file.into_iter().chain([root.join(".dockerignore")]) {
-        let rules = match std::fs::read(&file) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            read => {
-                read.and_then(|text| DockerIgnore::parse(&String::from_utf8_lossy(&text)).map_err(io::Error::other))
+        let rules = match crate::ignore_file::read(&file).transpose() {
+            None => continue,
+            Some(Err(error)) if error.kind() == ErrorKind::FileTooLarge => {
+                return Err(ProjectError::IgnoreFileTooLarge(file));
             }
+            Some(read) => read.and_then(|text| DockerIgnore::parse(&text).map_err(io::Error::other)),
         };
-        return rules.map_err(at_path(&file));
+        return rules.map_err(|error| invalid(context, at_path(&file)(error)));
     }
     Ok(DockerIgnore::default())
 }

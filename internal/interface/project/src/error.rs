@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use jaco_types::{ErrorCode, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, UserError, size_text};
 
+use crate::ignore_file::{MAX_IGNORE_BYTES, MAX_IGNORE_LINES};
+
 /// The reason that a project cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProjectError {
@@ -29,6 +31,12 @@ pub(crate) enum ProjectError {
         .limit_bytes >> 20
     )]
     FilesTooLarge { bytes: u64, limit_bytes: u64, largest: String },
+    #[error(
+        "{} exceeds the limit of {MAX_IGNORE_LINES} lines or {} MiB; use wildcards, or ignore whole directories",
+        .0.display(),
+        MAX_IGNORE_BYTES >> 20
+    )]
+    IgnoreFileTooLarge(PathBuf),
     /// The compose file parser found a key that prevents the service from being built.
     #[error("{reason}")]
     Unbuildable { reason: String },
@@ -111,6 +119,9 @@ impl From<ProjectError> for UserError {
             ProjectError::SecretsTooLarge { .. } => with_code(ErrorCode::RequestTooLarge),
             ProjectError::FilesTooLarge { limit_bytes, .. } => {
                 with_code(ErrorCode::RequestTooLarge).with("limit", limit_bytes)
+            }
+            ProjectError::IgnoreFileTooLarge(path) => {
+                with_code(ErrorCode::RequestTooLarge).with("limit", MAX_IGNORE_LINES).with("path", path.display())
             }
             ProjectError::BuildSecretsTooLarge => with_code(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
             ProjectError::ContextTooLarge { path, .. } => {

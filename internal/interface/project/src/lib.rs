@@ -16,6 +16,7 @@ mod context;
 mod digests;
 mod dockerignore;
 mod error;
+mod ignore_file;
 mod local;
 mod plan;
 mod preview;

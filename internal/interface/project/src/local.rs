@@ -25,6 +25,12 @@ pub(crate) fn is_tracked(directory: &Path) -> bool {
     list_files(directory, &["--others"]).is_ok_and(|untracked| untracked.is_empty())
 }
 
+/// Returns the absolute paths of the files that Git tracks in a directory. Empty if Git fails.
+pub(crate) fn tracked_files(directory: &Path) -> std::collections::BTreeSet<PathBuf> {
+    let names = String::from_utf8_lossy(&list_files(directory, &[]).unwrap_or_default()).into_owned();
+    names.split_terminator('\0').map(|name| directory.join(name)).collect()
+}
+
 /// Returns the output of `git ls-files` with the given options. Each name ends with a NUL byte.
 pub(crate) fn list_files(directory: &Path, options: &[&str]) -> std::io::Result<Vec<u8>> {
     let mut git = std::process::Command::new("git");

@@ -102,8 +102,8 @@ pub struct ProjectScan {
     pub plan: Vec<PlanEntry>,
     /// The read-only directories that do not exist and are uploaded empty.
     pub missing: Vec<String>,
-    /// A warning that lists the files excluded from a preview's directories.
-    pub warning: Option<String>,
+    /// Warnings about files that are excluded or not shared.
+    pub warnings: Vec<String>,
     /// All errors. Nothing may be uploaded if there is one.
     pub errors: Vec<UserError>,
 }

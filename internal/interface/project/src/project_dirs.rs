@@ -89,7 +89,7 @@ impl<'a> ProjectDirs<'a> {
     pub(crate) fn locate(&self, path: &str) -> PathBuf {
         let home_path = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
         let absolute = home_path.unwrap_or_else(|| self.base.join(path));
-        absolute.canonicalize().unwrap_or(absolute)
+        absolute.canonicalize().unwrap_or_else(|_| crate::tree::normalize_lexically(&absolute))
     }
 
     /// Returns the `.preview` file that replaces `path`, an env file or secret file of the original deployment.

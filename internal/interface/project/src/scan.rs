@@ -23,6 +23,10 @@ use crate::tree::{IgnoreFiles, Tree};
 
 const DEFAULT_LIMIT_MIB: u32 = 64;
 const MAX_LISTED_FILES: usize = 3;
+/// Directories have dots too, as in `example.com` and `data.old`.
+const FILE_EXTENSIONS: &str = "cer cert cfg cnf conf config crt css csv db env gz hcl html ini jar js json jsonc key lua \
+                               pem php png properties py rb sh sql sqlite sqlite3 svg template tmpl toml txt vcl xml \
+                               yaml yml";
 
 /// A spec and the sources of its paths and variables.
 #[derive(Clone, Copy)]
@@ -49,9 +53,7 @@ impl<'a> Project<'a> {
 /// would fail with an obscure error.
 fn looks_like_file_name(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
-    let is_extension = |extension: &str| {
-        extension != "d" && extension.starts_with(char::is_alphabetic) && extension.chars().all(char::is_alphanumeric)
-    };
+    let is_extension = |extension: &str| FILE_EXTENSIONS.split(' ').any(|known| extension.eq_ignore_ascii_case(known));
     Path::new(name).extension().and_then(|extension| extension.to_str()).is_some_and(is_extension)
         || [".env", "htpasswd", "Caddyfile", "Corefile", "crontab", "authorized_keys"]
             .iter()
@@ -61,6 +63,7 @@ fn looks_like_file_name(path: &str) -> bool {
 
 struct Scanner<'a> {
     choices: &'a Choices,
+    is_compose_up: bool,
     dirs: ProjectDirs<'a>,
     gitignore: Option<IgnoreFiles>,
     jacoignore: IgnoreFiles,
@@ -88,6 +91,7 @@ pub fn scan(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Local
     let dirs = project.dirs(choices.allow_outside);
     let mut scanner = Scanner {
         choices,
+        is_compose_up: spec.is_compose_up,
         gitignore: dirs.is_in_git.then(|| IgnoreFiles::new(".gitignore", &dirs.root)),
         jacoignore: IgnoreFiles::new(".jacoignore", &dirs.root),
         dirs,
@@ -115,7 +119,28 @@ pub fn scan(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Local
         errors.extend(planned.err().map(UserError::from));
     }
     errors.extend(scanner.pack_uploads().err().map(UserError::from));
-    ProjectScan { errors, warning: scanner.dirs.take_warning(), ..scanner.scan }
+    if let Some(file) = scanner.jacoignore.too_large.or(scanner.gitignore.and_then(|git| git.too_large)) {
+        return ProjectScan { errors: vec![ProjectError::IgnoreFileTooLarge(file).into()], ..ProjectScan::default() };
+    }
+    let copied = scanner.scan.plan.iter().filter(|entry| entry.representation == Representation::FilePerReplica);
+    let warnings = copied.filter_map(|entry| unshared_file_warning(spec, &entry.path));
+    let warnings = warnings.chain(scanner.dirs.take_warning()).collect();
+    ProjectScan { errors, warnings, ..scanner.scan }
+}
+
+/// Under Docker Compose, the services that mount a file see each other's changes to it.
+fn unshared_file_warning(spec: &DeploymentSpec, path: &str) -> Option<String> {
+    let mounts_file = |service: &jaco_types::ServiceSpec| {
+        service.job.is_none() && service.container.project_mounts().any(|mount| mount.source == path)
+    };
+    let names = Vec::from_iter(spec.services.iter().filter(|(_, own)| mounts_file(own)).map(|(name, _)| name.as_str()));
+    (names.len() > 1).then(|| {
+        format!(
+            "{} each get their own copy of {path}, and do not see each other's changes; mount its directory to share \
+             it, or add `:ro`",
+            names.join(", ")
+        )
+    })
 }
 
 impl Scanner<'_> {

@@ -31,20 +31,27 @@ pub(crate) struct IgnoreFiles {
     name: &'static str,
     root: PathBuf,
     by_directory: HashMap<PathBuf, Gitignore>,
+    /// A file that exceeds the limits. Its rules are missing, so the result of the scan must not be used.
+    pub(crate) too_large: Option<PathBuf>,
 }
 
 impl IgnoreFiles {
     pub(crate) fn new(name: &'static str, root: &Path) -> Self {
-        IgnoreFiles { name, root: root.to_owned(), by_directory: HashMap::new() }
+        IgnoreFiles { name, root: root.to_owned(), by_directory: HashMap::new(), too_large: None }
     }
 
     /// Returns whether a path is ignored. The nearest ignore file with a matching rule takes precedence.
     pub(crate) fn matches(&mut self, path: &Path, is_directory: bool) -> bool {
         for directory in path.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root)) {
-            let rules = self
-                .by_directory
-                .entry(directory.to_owned())
-                .or_insert_with(|| Gitignore::new(directory.join(self.name)).0);
+            let rules = self.by_directory.entry(directory.to_owned()).or_insert_with(|| {
+                let file = directory.join(self.name);
+                match crate::ignore_file::read(&file) {
+                    Ok(Some(_)) => return Gitignore::new(file).0,
+                    Err(error) if error.kind() == io::ErrorKind::FileTooLarge => self.too_large = Some(file),
+                    Ok(None) | Err(_) => {}
+                }
+                Gitignore::empty()
+            });
             let rule = rules.matched_path_or_any_parents(path, is_directory);
             if !rule.is_none() {
                 return rule.is_ignore();

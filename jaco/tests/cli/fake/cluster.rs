@@ -175,6 +175,7 @@ impl Cluster for Service {
             initialized: true,
             raft_index: 41,
             quorum: true,
+            feature_level: *self.0.feature_level.lock().unwrap(),
             nodes: self.0.members.lock().unwrap().clone(),
             ..Default::default()
         };

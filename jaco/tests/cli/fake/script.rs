@@ -53,6 +53,7 @@ pub struct Script {
     pub authorizations: Mutex<Vec<Option<String>>>,
     /// Whether `cluster status` never responds.
     pub hangs: Mutex<bool>,
+    pub feature_level: Mutex<u32>,
     /// How long the daemon has been without a quorum, in milliseconds, as reported in read responses.
     pub stale: Mutex<Option<u64>>,
     /// The nodes of the cluster.

@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     fn statement(&mut self) -> Result<(), ParseError> {
-        self.skip_whitespace();
+        self.rest = self.rest.trim_start_matches(|c: char| c.is_whitespace() && c != '\n');
         if self.rest.starts_with(['\n', '#']) || self.rest.is_empty() {
             self.skip_line();
             return Ok(());
@@ -169,7 +169,9 @@ impl<'a> Reader<'a> {
         let content = body.get(..end).unwrap_or_default();
         let after = body.get(end + 1..).unwrap_or_default();
         let after = after.get(..after.find('\n').unwrap_or(after.len())).unwrap_or_default();
-        if !after.trim().is_empty() && !after.trim_start().starts_with('#') {
+        let has_next_variable = after.starts_with([' ', '\t'])
+            && after.split_once('=').is_some_and(|(next_name, _)| check_name(next_name.trim_start()).is_ok());
+        if !has_next_variable && !after.trim().is_empty() && !after.trim_start().starts_with('#') {
             // Anything other than a bare word may be the rest of a value whose quote should have been escaped.
             if check_name(after.trim()).is_err() {
                 let message = format!("unexpected text after the closing quote of {}", quote(name));
@@ -183,7 +185,9 @@ impl<'a> Reader<'a> {
             _ => self.expand(&unescape(content), name)?,
         };
         self.advance(end + 2);
-        self.skip_line();
+        if !has_next_variable {
+            self.skip_line();
+        }
         Ok(value)
     }
 

@@ -115,7 +115,6 @@ fn errors_have_a_line_number_and_omit_values() {
         ]
     );
     assert_eq!(errors(b"A=1\nB=\"x\n\n"), ["x.env:2:1: the value of `B` has no closing quote"]);
-    assert_eq!(errors(b"A=1\nB=\xff"), ["x.env:2:1: the file is not valid UTF-8"]);
     assert_eq!(errors(b"A=\0"), ["x.env:1:1: a variable must not contain a NUL byte"]);
     assert_eq!(errors(b"A='\0'"), ["x.env:1:1: a variable must not contain a NUL byte"]);
     assert_eq!(errors(b"A=${X:?no}"), ["x.env:1:1: cannot interpolate the value of `A`: variable `X` is required: no"]);
@@ -176,4 +175,12 @@ mod properties {
             prop_assert_eq!(file.variables[0].value.as_deref(), Some(value.as_str()));
         }
     }
+}
+
+#[test]
+fn odd_lines_that_docker_compose_accepts_are_accepted() {
+    let file = parse("x", b"\xc2\xa0\nA=\"x\" B='y'\nC=caf\xe9", Format::Dotenv, &|_| None).unwrap();
+    let values =
+        Vec::from_iter(file.variables.iter().map(|own| format!("{}={}", own.name, own.value.as_ref().unwrap())));
+    assert_eq!(values, ["A=x", "B=y", "C=caf\u{fffd}"]);
 }

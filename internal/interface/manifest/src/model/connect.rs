@@ -1,11 +1,16 @@
 //! Parses a service's networks, links and shared namespaces.
 
+use std::collections::BTreeMap;
+
 use jaco_types::{NetworkAttachment, NetworkMode, ServiceName};
 
 use super::depends::add_implied;
 use super::draft::Draft;
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
+
+/// The implicit network of the services with `network_mode: bridge`.
+pub(super) const BRIDGE_NETWORK: &str = "bridge";
 
 /// Parses `networks`, as a list or a mapping.
 pub(crate) fn networks(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
@@ -71,17 +76,34 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
             }
             Err(problem) => report.invalid(field, problem.to_string()),
         },
-        foreign if foreign.starts_with("container:") => report.reject(
-            "network_mode.container",
-            field,
-            "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",
-        ),
+        named if named.starts_with("container:") => {
+            draft.network_container = Some(named["container:".len()..].to_owned());
+        }
+        "bridge" | "default" => {
+            draft.network_mode = None;
+            attach(report, field, BRIDGE_NETWORK, NetworkAttachment::default(), draft);
+            let text = "the service gets a network of its deployment instead of Docker's shared `bridge` network";
+            report.note("network_mode.bridge", field, text);
+        }
         _ => report.reject(
             "network_mode.other",
             field,
-            "must be `none`, `host` or `service:<name>`; to choose networks, remove the key and use `networks`",
+            "must be `none`, `host`, `bridge` or `service:<name>`; to choose networks, remove the key and use \
+             `networks`",
         ),
     }
+}
+
+/// Completes `network_mode: container:<name>`. `services` are the services by their `container_name`.
+pub(crate) fn join_container(report: &mut Report<'_>, draft: &mut Draft, services: &BTreeMap<String, ServiceName>) {
+    let Some((container, position)) = draft.network_container.as_ref().zip(draft.network_mode.clone()) else { return };
+    let Some(service) = services.get(container) else {
+        let text =
+            "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`";
+        return report.reject("network_mode.container", &position, text);
+    };
+    add_implied(service.clone(), position, &mut draft.depends_on);
+    draft.container.network_mode = NetworkMode::Service(service.clone());
 }
 
 /// For a service with `network_mode`, drops or rejects the settings that require the container to have its own network

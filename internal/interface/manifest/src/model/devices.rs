@@ -1,14 +1,20 @@
 //! Parses `devices`, `gpus` and `deploy.resources.reservations.devices`.
 
-use jaco_types::{DeviceMapping, DeviceRequest};
+use jaco_types::{ContainerSpec, DeviceMapping, DeviceRequest};
 
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
 /// Parses `devices`. If two entries have the same container path, the later one takes precedence.
-pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceMapping> {
-    let mut devices: Vec<DeviceMapping> = Vec::new();
+pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, container: &mut ContainerSpec) {
+    let devices = &mut container.devices;
     for item in report.items(field) {
+        let name = item.node.get("source").unwrap_or(item.node).as_str();
+        if let Some(cdi_name) = name.filter(|name| !name.starts_with('/') && name.contains('=')) {
+            let (driver, device_ids) = ("cdi".to_owned(), vec![cdi_name.to_owned()]);
+            container.device_requests.push(DeviceRequest { driver, device_ids, ..DeviceRequest::default() });
+            continue;
+        }
         let device = match item.scalar() {
             Some(_) if item.is_unset() => continue,
             Some(scalar) => short_syntax(report, &item, &scalar.text),
@@ -19,7 +25,6 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceMapp
             devices.push(device);
         }
     }
-    devices
 }
 
 fn short_syntax(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<DeviceMapping> {
@@ -69,10 +74,6 @@ fn mapping(
     container: &str,
     permissions: &str,
 ) -> Option<DeviceMapping> {
-    if !host.starts_with('/') && host.contains('=') {
-        report.reject("devices.cdi", field, "CDI device names are not supported; use the device path or `gpus`");
-        return None;
-    }
     if !host.starts_with('/') || !container.starts_with('/') {
         report.invalid(field, "the host path and the container path of a device must be absolute");
         return None;

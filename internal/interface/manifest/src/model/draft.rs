@@ -52,6 +52,10 @@ pub(crate) struct Draft {
     pub(crate) networks: Vec<(NetworkName, FieldPosition)>,
     /// The position of `network_mode`.
     pub(crate) network_mode: Option<FieldPosition>,
+    /// The name in `network_mode: container:<name>`.
+    pub(super) network_container: Option<String>,
+    /// `use_api_socket`.
+    pub(super) uses_api_socket: bool,
     /// The position of `container_name`.
     pub(crate) container_name: Option<FieldPosition>,
     /// `scale` and its position.
@@ -89,6 +93,8 @@ impl Draft {
             volumes: Vec::new(),
             networks: Vec::new(),
             network_mode: None,
+            network_container: None,
+            uses_api_socket: false,
             container_name: None,
             scale: None,
             limits: Limits::default(),

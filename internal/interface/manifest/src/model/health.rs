@@ -11,14 +11,10 @@ use crate::reading::{keys, read};
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthcheck> {
     let mut check = Healthcheck::default();
     let mut disable = false;
-    let mut has_test = false;
     for (key, value) in report.supported_fields(field, &keys::HEALTHCHECK) {
         match key {
             "disable" => disable = read::boolean(report, &value).unwrap_or_default(),
-            "test" => {
-                has_test = !value.is_unset();
-                check.test = test(report, &value);
-            }
+            "test" => check.test = test(report, &value),
             "interval" => check.interval = duration(report, &value),
             "timeout" => check.timeout = duration(report, &value),
             "start_period" => check.start_period = duration(report, &value),
@@ -30,9 +26,6 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
         }
     }
     if disable {
-        if has_test && check.test != HealthTest::None {
-            report.invalid(field, "`disable: true` and `test` are mutually exclusive; remove one of them");
-        }
         return Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
     }
     (check != Healthcheck::default()).then_some(check)

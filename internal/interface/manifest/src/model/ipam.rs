@@ -89,19 +89,23 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
 /// Checks that each static IP address of a service is in its network's subnet and is not already in `used_addresses`.
 pub(super) fn check_addresses(
     report: &mut Report<'_>,
-    draft: &Draft,
+    draft: &mut Draft,
     networks: &BTreeMap<NetworkName, NetworkSpec>,
     used_addresses: &mut BTreeSet<Ipv4Addr>,
 ) {
     for (key, position) in &draft.networks {
-        let Some(address) = draft.container.networks.get(key).and_then(|network| network.ipv4_address) else {
-            continue;
-        };
+        let Some(attachment) = draft.container.networks.get_mut(key) else { continue };
+        let Some(address) = attachment.ipv4_address else { continue };
         let problem = match networks.get(key).and_then(|network| network.fixed) {
-            None => format!(
-                "{address} requires a subnet under `networks.{key}.ipam.config`; add one, or remove the address and \
-                 use the service name"
-            ),
+            None => {
+                attachment.ipv4_address = None;
+                let text = format!(
+                    "{address} has no effect without a subnet under `networks.{key}.ipam.config`; add one, or use \
+                     the service name"
+                );
+                report.warn("networks.ipv4_address", position, text);
+                continue;
+            }
             Some(fixed) if !is_host_of(fixed.subnet, address) => {
                 format!("{address} is not a host address in subnet {}", fixed.subnet)
             }

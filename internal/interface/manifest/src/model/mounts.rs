@@ -82,7 +82,7 @@ fn short_syntax(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Optio
         return Some(project_mount(source, target, options.read_only));
     }
     if source.starts_with('/') {
-        let source = bind_source(report, field, source)?;
+        let source = bind_source(report, field, source);
         if options.nocopy {
             report.note("volumes.options", field, "option \"nocopy\" has no effect on a bind mount");
         }
@@ -133,17 +133,31 @@ impl Options {
     }
 }
 
+/// Turns the mounts of volumes that bind a relative `device` into mounts of that project directory.
+pub(super) fn inline_relative_devices(volumes: &crate::Node, draft: &mut Draft) {
+    let device = |name: &VolumeName| {
+        let options = volumes.get(name.as_str())?.get("driver_opts")?;
+        let is_bind = options.get("o")?.as_str()?.split(',').any(|word| matches!(word, "bind" | "rbind"));
+        options.get("device")?.as_str().filter(|path| is_bind && !path.is_empty() && !path.starts_with('/'))
+    };
+    draft.volumes.retain(|(name, _)| device(name).is_none());
+    for mount in &mut draft.container.mounts {
+        if let Mount::Volume { source, target, read_only, subpath, .. } = mount
+            && let Some(directory) = device(source)
+        {
+            let path = format!("{directory}/{}", subpath.as_deref().unwrap_or_default());
+            *mount = project_mount(&path, target.clone(), *read_only);
+        }
+    }
+}
+
 fn project_mount(source: &str, target: String, read_only: bool) -> Mount {
     Mount::Project(ProjectMount { source: crate::project_paths::normalize(source), target, read_only, content: None })
 }
 
-/// Validates and normalizes the host path of a bind mount.
-fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Option<String> {
-    if source.split('/').any(|part| part == "..") {
-        report.invalid(field, "the host path must not contain `..`");
-        return None;
-    }
-    let path = normalize_path(source);
+/// Normalizes the host path of a bind mount.
+fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> String {
+    let path = crate::source::normalize(source);
     if path.ends_with("/docker.sock") || path == "/var/lib/docker" || path.starts_with("/var/lib/docker/") {
         report.warn(
             "bind.docker",
@@ -152,7 +166,7 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
              must exist on that node",
         );
     }
-    Some(path)
+    path
 }
 
 /// Removes duplicate slashes, trailing slashes and `.` components from a path.
@@ -293,7 +307,7 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long_syntax: LongSynta
         }
         ("bind", Some(source)) if !source.starts_with('/') => Some(project_mount(&source, target, read_only)),
         ("bind", Some(source)) => {
-            let source = bind_source(report, field, &source)?;
+            let source = bind_source(report, field, &source);
             let create_host_path = long_syntax.create_host_path;
             let propagation = long_syntax.propagation;
             Some(Mount::Bind { source, target, read_only, create_host_path, propagation })

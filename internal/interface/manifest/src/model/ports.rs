@@ -184,7 +184,7 @@ fn short_syntax(text: &str) -> Result<PortEntry, String> {
     if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
         return Err(format!("{:?} is not a valid IP address", shorten(address)));
     }
-    let host = if host.is_empty() { None } else { Some(range(host)?) };
+    let host = if matches!(host, "" | "0") { None } else { Some(range(host)?) };
     Ok(PortEntry { address: address.to_owned(), host, target, protocol })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jaco_types::PullPolicy;
+use jaco_types::{Mount, PullPolicy};
 
 use crate::{Node, Value};
 
@@ -13,6 +13,8 @@ use super::{
 use crate::reading::keys;
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
+
+const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 /// Parses one service, and continues after an invalid key. `secrets` is the top-level `secrets` block.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&Node>) -> Draft {
@@ -73,7 +75,10 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
         "pid" | "ipc" => connect::shared_namespace(report, key, field, draft),
         "depends_on" => depends::read(report, field, &mut draft.depends_on),
         "deploy" => deploy::read(report, field, draft),
-        "devices" => draft.container.devices = devices::read(report, field),
+        "devices" => devices::read(report, field, &mut draft.container),
+        "use_api_socket" => draft.uses_api_socket = read::boolean(report, field).unwrap_or_default(),
+        // Handled by `super::models`.
+        "models" => {}
         "gpus" => draft.container.device_requests.extend(devices::gpus(report, field)),
         "cpus" | "mem_limit" | "mem_reservation" | "pids_limit" | "cpu_shares" | "cpuset" => {
             limits::read_legacy(report, key, field, &mut draft.limits);
@@ -101,17 +106,19 @@ fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
             "`deploy.mode: global` runs one replica on each node; remove `replicas` and `scale`",
         );
     }
+    if draft.uses_api_socket && draft.container.mounts.iter().all(|mount| mount.target() != DOCKER_SOCKET) {
+        let (source, target) = (DOCKER_SOCKET.to_owned(), DOCKER_SOCKET.to_owned());
+        let socket = Mount::Bind { source, target, read_only: false, create_host_path: false, propagation: None };
+        draft.container.mounts.push(socket);
+        report.warn(
+            "use_api_socket",
+            field,
+            "the container gets the node's Docker socket, but no registry credentials",
+        );
+    }
     mounts::check_targets(report, draft);
     draft.container.expose = draft.exposed.to_spec(report, &draft.position);
     draft.has_ports = !draft.ports.is_empty() || !draft.container.expose.is_empty();
-    if draft.container.lacks_privileged_label() {
-        let label = jaco_types::label::ALLOW_PRIVILEGED;
-        report.reject(
-            "privileged.label",
-            &draft.position,
-            format!("a privileged service requires the label `{label}` with the value \"true\""),
-        );
-    }
 }
 
 fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
@@ -193,11 +200,8 @@ fn pull_policy(report: &mut Report<'_>, field: &Field<'_>) -> PullPolicy {
         Some("missing" | "if_not_present" | "build") => PullPolicy::Missing,
         Some("never") => PullPolicy::Never,
         Some(by_age) if matches!(by_age, "daily" | "weekly" | "refresh") || by_age.starts_with("every_") => {
-            report.reject(
-                "pull_policy.by_age",
-                field,
-                "time-based pull policies are not supported; use `always`, `missing` or `never`, or a new image tag",
-            );
+            let text = "the image is not pulled again after some time; use `jaco apply --pull`";
+            report.warn("pull_policy.by_age", field, text);
             PullPolicy::PreferRemote
         }
         Some(_) => {

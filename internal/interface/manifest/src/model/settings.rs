@@ -107,11 +107,7 @@ fn security_options(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
         if !SECURITY_OPTIONS.contains(&name) {
             report.wrong_type(&item, &format!("one of {} with a value", SECURITY_OPTIONS.join(", ")));
         } else if name == "seccomp" && !(["unconfined", "builtin"].contains(&value) || value.starts_with('{')) {
-            report.not_yet(
-                "security_opt.seccomp",
-                &item,
-                "seccomp profile files are not uploaded to the nodes; remove the option",
-            );
+            report.invalid(&item, "must be `unconfined`, `builtin`, or a file that contains a JSON profile");
         } else {
             let option = format!("{name}={value}");
             if !options.contains(&option) {
@@ -180,7 +176,7 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     )
 }
 
-/// The supported logging drivers. Other drivers send logs to destinations that JACO cannot read.
+/// The logging drivers that do not depend on Docker's local cache for `jaco logs`.
 const LOG_DRIVERS: [&str; 4] = ["json-file", "local", "journald", "none"];
 
 fn logging(report: &mut Report<'_>, field: &Field<'_>) -> Option<Logging> {
@@ -190,11 +186,9 @@ fn logging(report: &mut Report<'_>, field: &Field<'_>) -> Option<Logging> {
             "driver" => {
                 logging.driver = read::text(report, &value);
                 if logging.driver.as_deref().is_some_and(|driver| !LOG_DRIVERS.contains(&driver)) {
-                    report.reject(
-                        "logging.driver",
-                        &value,
-                        format!("unsupported logging driver; use one of {}", LOG_DRIVERS.join(", ")),
-                    );
+                    let text = "with this driver, `jaco logs` reads Docker's local cache, and shows nothing if that is \
+                                disabled";
+                    report.note("logging.driver", &value, text);
                 }
             }
             "options" => logging.options = read::string_map(report, &value),

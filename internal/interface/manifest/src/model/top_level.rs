@@ -53,7 +53,7 @@ pub(crate) fn networks(
         }
     }
     for (name, positions) in used {
-        if name.as_str() == "default" {
+        if ["default", connect::BRIDGE_NETWORK].contains(&name.as_str()) {
             specs.entry(name.clone()).or_default();
         } else if !specs.contains_key(name) {
             let hint = report.hint(name.as_str(), specs.keys().map(NetworkName::as_str));
@@ -194,13 +194,13 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
     // An unset variable leaves an option empty, which is accepted.
     options.retain(|_, value| !value.is_empty());
     if options.get("o").is_some_and(|words| words.split(',').any(|word| matches!(word, "bind" | "rbind"))) {
-        spec.bound_path = options.get("device").filter(|path| path.starts_with('/')).cloned();
+        spec.bound_path = options.get("device").cloned();
+        // No service uses a volume with a relative path, because that has become a mount of the project directory.
         if spec.bound_path.is_none() {
             report.reject(
                 "volume.relative_device",
                 field,
-                "`device` must be an absolute host path; to mount a project directory, use a bind mount instead, as \
-                 in `./data:/data`",
+                "a bind mount requires `device`; check for an unset variable",
             );
         }
     }

@@ -22,6 +22,8 @@ pub enum SupportStatus {
     Supported,
     /// The key is accepted but has no effect on running containers. Contains the reason.
     Note(&'static str),
+    /// The key has no effect, although it has one under Docker Compose. Contains the consequence.
+    Warning(&'static str),
     /// The key will never be supported. Contains the reason and an alternative.
     Rejected(&'static str),
     /// The key is rejected until a later version supports it. Contains a workaround.
@@ -77,6 +79,10 @@ const fn note(name: &'static str, reason: &'static str) -> Key {
     Key { name, status: SupportStatus::Note(reason) }
 }
 
+const fn warning(name: &'static str, consequence: &'static str) -> Key {
+    Key { name, status: SupportStatus::Warning(consequence) }
+}
+
 const fn no(name: &'static str, reason: &'static str) -> Key {
     Key { name, status: SupportStatus::Rejected(reason) }
 }
@@ -95,7 +101,6 @@ const fn client(name: &'static str, code: ErrorCode) -> Key {
 
 const WINDOWS: &str = "supported only on Windows; remove the key";
 const REAL_TIME: &str = "real-time CPU scheduling is not supported; use `cpus` or `cpu_shares` instead";
-const MODEL: &str = "requires Docker Model Runner; run the model as a service and pass its URL in `environment`";
 
 /// The top-level keys.
 pub static TOP: Table = Table {
@@ -105,7 +110,7 @@ pub static TOP: Table = Table {
         yes("name"),
         client("include", ErrorCode::ValidationFailed),
         yes("services"),
-        no("models", MODEL),
+        yes("models"),
         yes("networks"),
         yes("volumes"),
         yes("secrets"),
@@ -119,7 +124,7 @@ pub static SERVICE: Table = Table {
     keys: &[
         yes("annotations"),
         note("attach", "`attach` has no effect; use `jaco logs`"),
-        no("blkio_config", "block I/O limits are not supported; remove the key"),
+        warning("blkio_config", "`blkio_config` has no effect, so block I/O is not limited"),
         yes("build"),
         yes("cap_add"),
         yes("cap_drop"),
@@ -170,25 +175,22 @@ pub static SERVICE: Table = Table {
         yes("labels"),
         yes("links"),
         yes("logging"),
-        no("mac_address", "fixed MAC addresses are not supported; remove the key"),
+        warning("mac_address", "`mac_address` has no effect; Docker chooses the address"),
         yes("mem_limit"),
         yes("mem_reservation"),
         yes("mem_swappiness"),
         yes("memswap_limit"),
-        no("models", MODEL),
+        yes("models"),
         yes("network_mode"),
         yes("networks"),
-        no(
-            "oom_kill_disable",
-            "not supported, because a container that cannot be OOM-killed can bring down its node; set a memory \
-             limit instead",
-        ),
+        warning("oom_kill_disable", "`oom_kill_disable` has no effect, as with cgroup v2"),
         yes("oom_score_adj"),
         yes("pid"),
         yes("pids_limit"),
         yes("platform"),
         yes("ports"),
         yes("post_start"),
+        later("pre_start", "run the step as a job with `pre_deploy`, or as a service that this one depends on"),
         yes("pre_stop"),
         yes("privileged"),
         client("profiles", ErrorCode::ValidationFailed),
@@ -197,10 +199,7 @@ pub static SERVICE: Table = Table {
             "provider plugins are not supported; run the provided application as a service and pass its URL",
         ),
         yes("pull_policy"),
-        no(
-            "pull_refresh_after",
-            "time-based image pulls are not supported; use `pull_policy: always` or a new image tag",
-        ),
+        warning("pull_refresh_after", "`pull_refresh_after` has no effect; use `jaco apply --pull`"),
         yes("read_only"),
         yes("restart"),
         yes("runtime"),
@@ -211,16 +210,12 @@ pub static SERVICE: Table = Table {
         yes("stdin_open"),
         yes("stop_grace_period"),
         yes("stop_signal"),
-        no("storage_opt", "limits on the container's writable layer are not supported; remove the key"),
+        warning("storage_opt", "`storage_opt` has no effect, so the container's writable layer is not limited"),
         yes("sysctls"),
         yes("tmpfs"),
         yes("tty"),
         yes("ulimits"),
-        no(
-            "use_api_socket",
-            "not supported, because it requires the Docker Engine API inside the container; remove the key, or \
-             mount the node's Docker socket explicitly",
-        ),
+        yes("use_api_socket"),
         yes("user"),
         yes("userns_mode"),
         yes("uts"),

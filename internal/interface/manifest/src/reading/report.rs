@@ -228,6 +228,7 @@ impl<'d> Report<'d> {
                 SupportStatus::Supported => supported.push((key.name, child)),
                 _ if child.is_unset() => {}
                 SupportStatus::Note(reason) => self.note(&table.feature(key.name), &child, reason),
+                SupportStatus::Warning(text) => self.warn(&table.feature(key.name), &child, text),
                 SupportStatus::Rejected(reason) => self.reject(&table.feature(key.name), &child, reason),
                 SupportStatus::NotYet(workaround) => self.not_yet(&table.feature(key.name), &child, workaround),
                 SupportStatus::Legacy(replacement) => self.legacy(&child, key.name, replacement),

@@ -68,6 +68,9 @@ impl Files for Disk {
             _ => ReadError::Failed(error.to_string()),
         };
         let path = self.root.join(path);
+        if path == std::path::Path::new("/dev/null") {
+            return Ok(Vec::new());
+        }
         // Check this before opening the file, because opening a pipe blocks until there is a writer.
         if !std::fs::metadata(&path).map_err(failed)?.is_file() {
             return Err(ReadError::NotAFile);

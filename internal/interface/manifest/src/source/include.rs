@@ -76,14 +76,17 @@ fn apply(
         reader.diagnostics.push(with_field(include.value.mismatch("a list of files"), "include"));
         return;
     };
+    // The document overrides all entries, and a later entry overrides an earlier one.
+    let mut loaded = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let field = format!("include[{index}]");
         let Some(reference) = reference(reader, item, &field) else { continue };
         match load(reader, location, &reference, variables, (chain, &field)) {
-            Some(included) => import(reader, document, included, &reference, &field),
+            Some(included) => loaded.push(included),
             None => reader.is_incomplete = true,
         }
     }
+    loaded.into_iter().rev().for_each(|included| import(reader, document, included));
 }
 
 fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option<Reference> {
@@ -217,8 +220,8 @@ fn included_variables(
     Some(result)
 }
 
-/// Adds the included resources to the document. Two different resources with the same name are an error.
-fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, reference: &Reference, field: &str) {
+/// Adds the included resources to the document. A resource that it already has is merged over the included one.
+fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node) {
     let Value::Map(sections) = included.value else { return };
     for section in sections {
         if !SECTIONS.contains(&section.key.as_str()) {
@@ -238,15 +241,9 @@ fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, r
                 }
                 Some(known) if is_equivalent(&known.value, &resource.value) => {}
                 Some(known) => {
-                    let name = quote(&resource.key);
-                    let existing_at = &known.at;
-                    let included_at = &resource.at;
-                    let message = format!(
-                        "{name} in `{}` is defined differently in this project ({}:{}) and in the included project \
-                         ({}:{}); rename one of them, or change the included one in an override file",
-                        section.key, existing_at.file, existing_at.line, included_at.file, included_at.line
-                    );
-                    reader.error(&reference.at, field, message);
+                    let path = &mut vec![section.key.clone(), resource.key.clone()];
+                    let merged = merge::merge(resource.value, known.value.clone(), path, &mut reader.diagnostics);
+                    target.set(&resource.key, &resource.at, merged);
                 }
             }
         }

@@ -21,7 +21,7 @@ pub(super) fn join(directory: &str, path: &str) -> String {
 }
 
 /// Removes `.` components, and `..` where possible. The current directory becomes an empty string.
-pub(super) fn normalize(path: &str) -> String {
+pub(crate) fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {

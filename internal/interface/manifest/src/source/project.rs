@@ -9,7 +9,9 @@ use super::files::Files;
 use super::include::{Merged, merged};
 use super::parsing_mode::ParsingMode;
 use super::request::ProjectRequest;
-use super::{environment, executables, paths, profiles, project_directory, render, sandboxes, variables};
+use super::{
+    environment, executables, paths, profiles, project_directory, render, sandboxes, seccomp, shared_env, variables,
+};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
 use crate::merge;
@@ -241,6 +243,7 @@ fn finish(
     profiles::warn_about_unknown(&tree, &active, &mut reader.diagnostics);
     profiles::keep_for_jobs(&mut tree, &active, jaco);
     profiles::apply(&mut tree, &active, &mut reader.diagnostics);
+    seccomp::inline(reader, &mut tree);
     let copied_bytes = environment::apply(reader, &mut tree, variables);
     if reader.is_exhausted() {
         return None;
@@ -249,8 +252,12 @@ fn finish(
         .filter(|(_, original_tree)| *original_tree == tree)
         .and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
-    let text = request.parsing_mode.mark(&verbatim.unwrap_or_else(|| render::render(&tree)));
+    let mut text = request.parsing_mode.mark(&verbatim.unwrap_or_else(|| render::render(&tree)));
     let limit = MAX_TEXT_BYTES;
+    // Only a daemon that has this mode can restore the variables.
+    if text.len() > limit && request.parsing_mode == ParsingMode::ComposeUp {
+        text = request.parsing_mode.mark(&render::render(&shared_env::extract(tree.clone())));
+    }
     if text.len() > limit {
         let cause = if copied_bytes > text.len() / 10 { environment::ENV_FILE_SIZE_HINT } else { "" };
         let message = format!(

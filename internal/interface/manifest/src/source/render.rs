@@ -106,6 +106,7 @@ pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics
         let pointers = value.as_list().unwrap_or_default().iter().filter_map(Node::as_str).map(str::to_owned).collect();
         mark(document, &mut String::new(), &pointers);
     }
+    super::shared_env::restore(document, diagnostics);
     let reject = |entry: &Entry, field: String| {
         let message = format!(
             "`{}` refers to a file and must be resolved before the compose file is sent to the daemon",

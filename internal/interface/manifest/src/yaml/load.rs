@@ -92,8 +92,7 @@ fn parse_failed(message: impl Into<String>, at: &Position) -> Box<Diagnostic> {
 /// because the parser treats a NUL as the end of the input.
 fn decode<'a>(file: &Arc<str>, text: &'a [u8], budget: Budget) -> Result<&'a str, Box<Diagnostic>> {
     if text.len() > budget.text_bytes {
-        let message =
-            format!("the file is {} bytes, which exceeds the limit of {} bytes", text.len(), budget.text_bytes);
+        let message = format!("the file exceeds the limit of {} bytes", budget.text_bytes);
         let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::RequestTooLarge, message);
         diagnostic.at = Some(Position { file: Arc::clone(file), line: 1, column: 1 });
         diagnostic.details.insert("limit".to_owned(), budget.text_bytes.to_string());

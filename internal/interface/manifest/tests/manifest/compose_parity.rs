@@ -143,6 +143,11 @@ fn is_listed(key: &str, ours: &Values, theirs: &Values) -> bool {
                 || our.strip_suffix('\n') == Some(their)
                 || (our.is_empty() && their.starts_with('#'))
         }
+        // Docker Compose adds these when it starts the service.
+        ("environment", Some(_), None) if ours.values().any(|value| value.contains(":12434/")) => {
+            key.ends_with("_URL") || key.contains("MODEL")
+        }
+        ("mount", Some(_), None) => key == "mount./var/run/docker.sock",
         ("command" | "entrypoint", ..) => {
             let mut words = ours.iter().filter(|(name, _)| name.starts_with(kind)).map(|(_, word)| word);
             words.any(|word| word.contains('\\') || matches!(word.as_str(), "&&" | "||" | "|" | ";" | ">"))

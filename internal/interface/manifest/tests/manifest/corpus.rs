@@ -97,6 +97,7 @@ impl Corpus {
             jaco_path: Some(files.jaco_path.clone()),
             compose: vec![row.path.clone()],
             profiles: vec!["*".to_owned()],
+            parsing_mode: jaco_manifest::ParsingMode::ComposeUp,
             ..ProjectRequest::default()
         };
         check(&files, &request, &Options::default())
@@ -111,7 +112,7 @@ struct WithJaco {
     disk: Disk,
 }
 
-const JACO: &str = "deployment: corpus\nenvironment: jaco.test.env\n";
+const JACO: &str = "deployment: corpus\nenvironment: jaco.test.env\nallow_privileged: true\n";
 
 impl Files for WithJaco {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
@@ -208,6 +209,8 @@ fn check_results(corpus: &Corpus) {
         assert!(!found[&row.name()].contains("accepted"), "{} must be refused", row.name());
     }
     print_counts(rows.len(), rows.iter().map(|row| found[&row.name()].as_str()));
+    let refused = rows.iter().filter(|row| !found[&row.name()].starts_with("accepted")).count();
+    assert!(refused * 100 <= rows.len(), "more than 1% of the files that Docker Compose accepts are refused");
     if std::env::var_os("JACO_BLESS").is_some() {
         let lines: String = found.iter().map(|(path, verdicts)| format!("{path}\t{verdicts}\n")).collect();
         std::fs::write(corpus.results_path(), format!("path\tverdicts\n{lines}")).unwrap();

@@ -66,7 +66,7 @@ fn documented(page: &str) -> BTreeMap<String, Rows> {
 fn word(status: SupportStatus) -> &'static str {
     match status {
         SupportStatus::Supported => "supported",
-        SupportStatus::Note(_) => "no effect",
+        SupportStatus::Note(_) | SupportStatus::Warning(_) => "no effect",
         SupportStatus::Rejected(_) => "refused",
         SupportStatus::NotYet(_) => "not yet",
         SupportStatus::Legacy(_) => "old format",

@@ -3,7 +3,7 @@
 mod data;
 
 use jaco_manifest::model::Options;
-use jaco_manifest::{Disk, ProjectRequest, check};
+use jaco_manifest::{Disk, ParsingMode, ProjectRequest, check};
 
 use super::*;
 
@@ -20,7 +20,9 @@ fn scanned_in(dir: &Path, script: &str, volumes: &str, choices: &Choices, mounts
     );
     assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(dir).status().unwrap().success());
     let jaco_path = Some(format!("{}/p/jaco.yaml", dir.display()));
-    let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
+    let parsing_mode = if script.contains("compose-up") { ParsingMode::ComposeUp } else { ParsingMode::Compose };
+    let request = ProjectRequest { jaco_path, parsing_mode, ..Default::default() };
+    let checked = check(&Disk::new("."), &request, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
     scan(
         Project {
@@ -123,4 +125,33 @@ fn a_file_that_changes_while_it_is_read_is_rejected() {
     let tree = Tree::list(file.path(), &BTreeSet::new(), |_, _| false).unwrap();
     std::fs::write(&file, "more").unwrap();
     assert!(tree.pack(None).is_err_and(|error| error.to_string().contains("changed while")));
+}
+
+#[test]
+fn paths_that_docker_compose_accepts_are_accepted() {
+    let tracked = "mkdir d; touch d/x; git init -q; git add d; echo d >.gitignore";
+    let up = format!("{tracked}; echo 'reading: compose-up' >>jaco.yaml");
+    for (script, volumes, becomes) in [
+        (&up[..], "./d:/d", Representation::SeededVolume),
+        (tracked, "./d:/d", Representation::NotSent("Git ignores it".to_owned())),
+        ("", "./example.com:/var/www/example.com", Representation::Volume),
+    ] {
+        assert_eq!(planned(script, volumes, &Choices::default()).representation, becomes, "{script}");
+    }
+    assert_eq!(scanned("", ".:/app:ro, ../cache:/cache", &Choices::default()).errors, []);
+}
+
+#[test]
+fn a_writable_file_in_two_services_gets_a_warning() {
+    let script = "touch f; echo 'services: {a: &a {image: x, volumes: [./f:/f]}, b: *a}' >compose.yml";
+    let warnings = scanned(script, "", &Choices::default()).warnings;
+    assert!(matches!(&warnings[..], [only] if only.starts_with("a, b each get their own copy of ./f")), "{warnings:?}");
+}
+
+#[test]
+fn an_ignore_file_above_the_limits_is_rejected() {
+    for script in ["seq 10001 >.jacoignore", "truncate -s 3G .jacoignore", "mkdir .git; seq 10001 >.gitignore"] {
+        let errors = scanned(&format!("mkdir d; touch d/x; {script}"), "./d:/d", &Choices::default()).errors;
+        assert!(matches!(&errors[..], [only] if only.code == jaco_types::ErrorCode::RequestTooLarge), "{errors:?}");
+    }
 }

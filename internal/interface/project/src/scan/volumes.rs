@@ -4,7 +4,8 @@
 //! files in the volume, which would corrupt a database. A directory that might contain such *live data* is therefore
 //! not uploaded until the operator chooses what to do.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use jaco_manifest::project_paths::{normalize, relative_to};
@@ -12,7 +13,7 @@ use jaco_types::{BlobId, ProjectMount};
 
 use super::{Scanner, looks_like_file_name};
 use crate::error::{InUse, LiveData, Problem, ProjectError, invalid};
-use crate::local::is_tracked;
+use crate::local::{is_tracked, tracked_files};
 use crate::plan::{Choices, PlanEntry, Representation, ScannedPath};
 use crate::tree::{Tree, pack_data};
 
@@ -150,8 +151,11 @@ impl Scanner<'_> {
     fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, LiveData> {
         let tree = self.list(absolute).map_err(LiveData::Unreadable)?;
         let content = tree.files().filter(|(file, _)| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)));
-        let (ignored, not_ignored): (Vec<_>, Vec<_>) =
-            content.partition(|(file, _)| self.gitignore.as_mut().is_some_and(|git| git.matches(file, false)));
+        // Git ignores no file that it tracks. In the other modes, a seed would be new to an existing volume.
+        let tracked = LazyCell::new(|| if self.is_compose_up { tracked_files(absolute) } else { BTreeSet::new() });
+        let (ignored, not_ignored): (Vec<_>, Vec<_>) = content.partition(|(file, _)| {
+            self.gitignore.as_mut().is_some_and(|git| git.matches(file, false)) && !tracked.contains(file)
+        });
         if not_ignored.is_empty() {
             return if ignored.is_empty() { Ok(tree) } else { Err(LiveData::Ignored) };
         }

@@ -49,3 +49,32 @@ fn a_program_on_the_docker_socket_manages_the_labeled_services_or_else_all() {
     assert_eq!(managed("", label), "web note:labels.proxy_elsewhere");
     assert_eq!(managed("", "labels: {traefik.enable: 'false'}"), "");
 }
+
+#[test]
+fn jaco_yaml_can_consent_to_privileges() {
+    let compose = with_web("privileged: true\nsecurity_opt: [apparmor=docker-default]");
+    assert!(lines(&super::compose(&compose).1).contains("set `allow_privileged: true` in jaco.yaml"));
+    let (spec, tags) = up_with("allow_privileged: true", &compose);
+    assert!(tags.is_empty() && !spec.services["web"].container.lacks_privileged_label(), "{tags:?}");
+    assert!(spec.services["db"].container.labels.is_empty());
+}
+
+#[test]
+fn other_spellings_of_supported_settings_are_accepted() {
+    let relative_device = "volumes: {data: {driver_opts: {type: none, o: bind, device: ./files}}}";
+    for (keys, expected) in [
+        ("network_mode: bridge, ports: ['8080:80']", r#""networks":{"bridge":{}}"#),
+        ("network_mode: 'container:vpn'", r#""network_mode":{"service":"db"}"#),
+        ("devices: [nvidia.com/gpu=all]", r#"{"driver":"cdi","device_ids":["nvidia.com/gpu=all"]}"#),
+        ("volumes: ['/srv/a/../b:/b']", r#""source":"/srv/b""#),
+        ("volumes: ['data:/d']", r#""type":"project","source":"./files""#),
+        ("logging: {driver: syslog}", r#""driver":"syslog""#),
+        ("ports: ['0:80']", r#""expose":["80/tcp"]"#),
+    ] {
+        let compose = format!(
+            "services: {{db: {{image: a, container_name: vpn}}, web: {{image: a, {keys}}}}}\n{relative_device}"
+        );
+        let json = serde_json::to_string(&up_with("", &compose).0.services["web"]).unwrap();
+        assert!(json.contains(expected), "{keys}: {json}");
+    }
+}

@@ -11,14 +11,14 @@ const SPECIFICATION: &str = "annotations attach blkio_config build cap_add cap_d
     depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname entrypoint env_file environment expose \
     extends external_links extra_hosts gpus group_add healthcheck hostname image init ipc isolation label_file labels links logging \
     mac_address mem_limit mem_reservation mem_swappiness memswap_limit models network_mode networks oom_kill_disable oom_score_adj \
-    pid pids_limit platform ports post_start pre_stop privileged profiles provider pull_policy pull_refresh_after read_only restart \
+    pid pids_limit platform ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after read_only restart \
     runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits \
     use_api_socket user userns_mode uts volumes volumes_from working_dir";
 
 #[test]
 fn the_table_has_every_key_of_the_specification_and_the_legacy_ones_only() {
     let specification: BTreeSet<&str> = SPECIFICATION.split_whitespace().collect();
-    assert_eq!(specification.len(), 92);
+    assert_eq!(specification.len(), 93);
     let table: BTreeSet<&str> = keys::SERVICE.names().collect();
     assert_eq!(table.len(), keys::SERVICE.keys.len(), "a key is listed twice");
     let missing: Vec<_> = specification.difference(&table).collect();
@@ -74,6 +74,7 @@ const SUPPORTED: &[(&str, &str, &str)] = &[
     ("networks", "[default]", r#""networks":{"default":{}}"#),
     ("oom_score_adj", "-500", r#""oom_score_adj":-500"#),
     ("pid", "host", r#""pid":"host""#),
+    ("models", "{a-b: {model_var: M}}", r#""A_B_URL":"http://host.docker.internal:12434/engines/v1/","M":"ai/a""#),
     ("pids_limit", "100", r#""pids":100"#),
     ("platform", "linux/amd64", r#""platform":"linux/amd64""#),
     ("ports", "['8080:80']", r#""ports":[{"protocol":"tcp","host_port":8080,"target":80}]"#),
@@ -95,6 +96,7 @@ const SUPPORTED: &[(&str, &str, &str)] = &[
     ("tmpfs", "'/tmp:size=1m'", r#""tmpfs":{"/tmp":"size=1m"}"#),
     ("tty", "true", r#""tty":true"#),
     ("ulimits", "{nofile: 10}", r#""ulimits":{"nofile":{"soft":10,"hard":10}}"#),
+    ("use_api_socket", "true", r#""source":"/var/run/docker.sock""#),
     ("user", "1000", r#""user":"1000""#),
     ("userns_mode", "host", r#""userns_mode":"host""#),
     ("uts", "host", r#""uts":"host""#),
@@ -110,8 +112,9 @@ fn every_supported_key_affects_the_spec() {
         keys::SERVICE.keys.iter().filter(|key| key.status == SupportStatus::Supported).map(|key| key.name).collect();
     assert_eq!(tested, supported);
     for (key, value, expected) in SUPPORTED {
-        let text =
-            with_web("").replace("    image: nginx\n", "") + "\nsecrets: {a: {file: a}}\nconfigs: {a: {file: a}}\n";
+        let text = with_web("").replace("    image: nginx\n", "")
+            + "\nsecrets: {a: {file: a}}\nconfigs: {a: {file: a}}\n"
+            + "models: {a-b: {model: ai/a}}";
         let image = if *key == "image" { "" } else { "    image: nginx\n" };
         let text = text.replace("  web:\n", &format!("  web:\n{image}    {key}: {value}\n"));
         let (spec, diagnostics) = compose(&text);
@@ -129,7 +132,7 @@ fn every_unsupported_key_produces_a_diagnostic() {
         ("develop: {watch: []}", &["note:develop"]),
         ("build: .", &["note:build.with_image"]),
         ("x-mine: 1", &["note:x-*"]),
-        ("blkio_config: {weight: 10}", &["refused:blkio_config"]),
+        ("blkio_config: {weight: 10}", &["warning:blkio_config"]),
         ("cpu_count: 2", &["refused:cpu_count"]),
         ("cpu_percent: 50", &["refused:cpu_percent"]),
         ("cpu_rt_period: 100", &["refused:cpu_rt_period"]),
@@ -140,15 +143,14 @@ fn every_unsupported_key_produces_a_diagnostic() {
         ("external_links: [a]", &["refused:external_links"]),
         ("isolation: hyperv", &["refused:isolation"]),
         ("label_file: a", &["refused:label_file"]),
-        ("mac_address: 02:42:ac:11:65:43", &["refused:mac_address"]),
-        ("models: [a]", &["refused:models"]),
-        ("oom_kill_disable: true", &["refused:oom_kill_disable"]),
+        ("mac_address: 02:42:ac:11:65:43", &["warning:mac_address"]),
+        ("pre_start: [{command: a}]", &["not_yet:pre_start"]),
+        ("oom_kill_disable: true", &["warning:oom_kill_disable"]),
         ("oom_kill_disable: false", &[]),
         ("profiles: [debug]", &["refused:profiles"]),
         ("provider: {type: a}", &["refused:provider"]),
-        ("pull_refresh_after: 1d", &["refused:pull_refresh_after"]),
-        ("storage_opt: {size: 1G}", &["refused:storage_opt"]),
-        ("use_api_socket: true", &["refused:use_api_socket"]),
+        ("pull_refresh_after: 1d", &["warning:pull_refresh_after"]),
+        ("storage_opt: {size: 1G}", &["warning:storage_opt"]),
         ("log_driver: syslog", &["legacy_compose_field"]),
         ("log_opt: {a: b}", &["legacy_compose_field"]),
         ("net: host", &["legacy_compose_field"]),
@@ -170,13 +172,12 @@ fn every_unsupported_key_produces_a_diagnostic() {
         "isolation",
         "label_file",
         "mac_address",
-        "models",
+        "pre_start",
         "oom_kill_disable",
         "profiles",
         "provider",
         "pull_refresh_after",
         "storage_opt",
-        "use_api_socket",
         "log_driver",
         "log_opt",
         "net",

@@ -184,7 +184,6 @@ fn mounts_that_produce_notes_warnings_or_errors() {
         ("volumes: ['../a:/a']", &[]),
         ("volumes: ['~/a:/a']", &[]),
         ("volumes: [{type: bind, source: ./a, target: /a}]", &[]),
-        ("volumes: ['/a/../b:/a']", &["validation_failed"]),
         ("volumes: ['other:/a']", &["validation_failed"]),
         ("volumes: ['data/sub:/a']", &["validation_failed"]),
         ("volumes: [':/a']", &["validation_failed"]),

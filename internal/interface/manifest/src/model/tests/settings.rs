@@ -80,7 +80,7 @@ fn health_checks() {
     check(&[
         ("healthcheck: {test: [curl, a]}", &["validation_failed"]),
         ("healthcheck: {test: [CMD]}", &["validation_failed"]),
-        ("healthcheck: {test: a, disable: true}", &["validation_failed"]),
+        ("healthcheck: {test: a, disable: true}", &[]),
         ("healthcheck: {interval: 30}", &["validation_failed"]),
         ("healthcheck: {interval: 10us}", &["validation_failed"]),
         ("healthcheck: {retries: many}", &["validation_failed"]),
@@ -98,9 +98,9 @@ fn restart_and_pull_policies() {
         ("restart: on-failure", &[]),
         ("restart: on-failure:5", &[]),
         ("restart: sometimes", &["validation_failed"]),
-        ("pull_policy: daily", &["refused:pull_policy.by_age"]),
-        ("pull_policy: weekly", &["refused:pull_policy.by_age"]),
-        ("pull_policy: every_12h", &["refused:pull_policy.by_age"]),
+        ("pull_policy: daily", &["warning:pull_policy.by_age"]),
+        ("pull_policy: weekly", &["warning:pull_policy.by_age"]),
+        ("pull_policy: every_12h", &["warning:pull_policy.by_age"]),
         ("pull_policy: now", &["validation_failed"]),
     ]);
     for (keys, expected) in [
@@ -169,8 +169,8 @@ fn logging_runtime_and_platform() {
         ("logging: {driver: journald, options: {tag: shop}}", &[]),
         ("logging: {driver: none}", &[]),
         ("logging: {options: {max-size: 10m}}", &[]),
-        ("logging: {driver: loki}", &["refused:logging.driver"]),
-        ("logging: {driver: syslog}", &["refused:logging.driver"]),
+        ("logging: {driver: loki}", &["note:logging.driver"]),
+        ("logging: {driver: syslog}", &["note:logging.driver"]),
         ("runtime: io.containerd.wasmedge.v1", &["refused:runtime.wasm"]),
         ("platform: wasi/wasm", &["refused:platform.wasm"]),
         ("platform: windows/amd64", &["refused:platform.other"]),
@@ -226,7 +226,7 @@ fn devices_and_gpus() {
     let all: Vec<_> = devices.iter().map(|d| (d.host.as_str(), d.container.as_str(), d.permissions.as_str())).collect();
     assert_eq!(all, [("/dev/a", "/dev/b", "r"), ("/dev/c", "/dev/c", "rw"), ("/dev/d", "/dev/d", "m")]);
     check(&[
-        ("devices: [vendor.com/class=name]", &["refused:devices.cdi"]),
+        ("devices: [vendor.com/class=name]", &[]),
         ("devices: [dev/a]", &["validation_failed"]),
         ("devices: ['/dev/a:/dev/a:x']", &["validation_failed"]),
         ("gpus: some", &["validation_failed"]),
@@ -246,7 +246,7 @@ fn deploy_parses_modes_and_replicas_and_rejects_unsupported_keys() {
         ("deploy: {mode: replicated-job}", &["not_yet:deploy.mode.job"]),
         ("deploy: {mode: some}", &["validation_failed"]),
         ("deploy: {labels: {a: b}}", &[]),
-        ("deploy: {endpoint_mode: vip}", &["not_yet:deploy.endpoint_mode"]),
+        ("deploy: {endpoint_mode: vip}", &["note:deploy.endpoint_mode"]),
         ("deploy: {placement: {constraints: [node.role == manager]}}", &["note:deploy.placement.role"]),
         ("deploy: {restart_policy: {condition: any}}", &[]),
         ("deploy: {update_config: {order: start-first}}", &[]),
@@ -276,7 +276,7 @@ fn privileged_requires_a_label_and_security_options_are_validated() {
         ("privileged: true\nlabels: {jaco.io/allow-privileged: yes}", &["refused:privileged.label"]),
         ("security_opt: ['label:disable']", &["refused:privileged.label"]),
         ("security_opt: ['no-new-privileges:false']", &["refused:privileged.label"]),
-        ("security_opt: ['seccomp:./profile.json']", &["not_yet:security_opt.seccomp"]),
+        ("security_opt: ['seccomp:./profile.json']", &["validation_failed"]),
         ("security_opt: ['credentialspec=x']", &["validation_failed"]),
     ]);
 }

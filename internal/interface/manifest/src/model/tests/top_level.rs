@@ -28,7 +28,7 @@ fn networks() {
         ("{internal: true, labels: {a: b}}", &[]),
         ("{external: true}", &[]),
         ("{external: false}", &[]),
-        ("{enable_ipv6: true}", &["not_yet:network.enable_ipv6"]),
+        ("{enable_ipv6: true}", &["warning:network.enable_ipv6"]),
         ("{enable_ipv6: false}", &[]),
         ("{enable_ipv4: false}", &["not_yet:network.enable_ipv4"]),
         ("{ipam: {config: [{subnet: 10.1.0.0/16}]}}", &["note:network.ipam"]),
@@ -56,9 +56,9 @@ fn networks_of_a_service() {
     assert!(web("networks: [_default]").container.networks.contains_key("default"));
     assert!(web("").container.networks.contains_key("default"));
     check(&[
-        ("networks: {default: {ipv4_address: 10.0.0.5}}", &["refused:networks.ipv4_address"]),
-        ("networks: {default: {ipv6_address: '::5'}}", &["not_yet:networks.ipv6_address"]),
-        ("networks: {default: {mac_address: a}}", &["refused:networks.mac_address"]),
+        ("networks: {default: {ipv4_address: 10.0.0.5}}", &["warning:networks.ipv4_address"]),
+        ("networks: {default: {ipv6_address: '::5'}}", &["warning:networks.ipv6_address"]),
+        ("networks: {default: {mac_address: a}}", &["warning:networks.mac_address"]),
         ("networks: {default: {gw_priority: 1}}", &[]),
         ("networks: {default: {driver_opts: {com.docker.network.x: 1}}}", &["note:networks.driver_opts"]),
         ("networks: [other]", &["unknown_network"]),
@@ -66,7 +66,8 @@ fn networks_of_a_service() {
         ("network_mode: host", &[]),
         ("network_mode: service:db", &[]),
         ("network_mode: container:db", &["refused:network_mode.container"]),
-        ("network_mode: bridge", &["refused:network_mode.other"]),
+        ("network_mode: bridge", &["note:network_mode.bridge"]),
+        ("network_mode: other", &["refused:network_mode.other"]),
         ("network_mode: host\nnetworks: [default]", &["validation_failed"]),
     ]);
 }
@@ -119,7 +120,7 @@ fn other_top_level_keys() {
         (format!("name: another\n{plain}"), &["note:top.name"]),
         (format!("x-common: {{a: b}}\n{plain}"), &["note:x-*"]),
         (format!("include: [a.yaml]\n{plain}"), &["refused:top.include"]),
-        (format!("models: {{m: {{model: x}}}}\n{plain}"), &["refused:top.models"]),
+        (format!("models: {{m: {{model: x}}}}\n{plain}"), &[]),
         (format!("secrets: {{s: {{file: a}}}}\n{plain}"), &["note:unused.secret"]),
         (format!("configs: {{s: {{content: a}}}}\n{plain}"), &["note:unused.config"]),
         (format!("secrets: {{s: {{fil: a}}}}\n{plain}"), &["note:unused.secret", "validation_failed"]),

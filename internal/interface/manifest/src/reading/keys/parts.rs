@@ -1,6 +1,6 @@
 //! Lists the keys of the blocks inside a service, and of top-level networks, volumes, secrets and configs.
 
-use super::{Table, later, no, note, yes};
+use super::{Table, later, no, note, warning, yes};
 
 /// `build`.
 pub static BUILD: Table = Table {
@@ -22,15 +22,11 @@ pub static BUILD: Table = Table {
         yes("labels"),
         yes("network"),
         yes("no_cache"),
-        no(
-            "platforms",
-            "not supported, because the image is built for the nodes that run it; use the service's `platform` to \
-             choose among them",
-        ),
+        warning("platforms", "`platforms` has no effect; the image is built for the nodes that run it"),
         no("privileged", "privileged builds are not supported; remove the key"),
-        no("provenance", "build attestations are not supported; remove the key"),
+        warning("provenance", "`provenance` has no effect; the image has no attestations"),
         yes("pull"),
-        no("sbom", "build attestations are not supported; remove the key"),
+        warning("sbom", "`sbom` has no effect; the image has no attestations"),
         yes("secrets"),
         later("shm_size", "remove the key, or mount a tmpfs in the build step that needs the space"),
         no("ssh", "the build node has no SSH agent; pass the SSH key under `secrets`"),
@@ -44,7 +40,7 @@ pub static BUILD: Table = Table {
 pub static DEPLOY: Table = Table {
     scope: "deploy",
     keys: &[
-        later("endpoint_mode", "remove the key; a service name already resolves to all of the service's replicas"),
+        note("endpoint_mode", "`endpoint_mode` has no effect; a service name resolves to all replicas"),
         yes("labels"),
         yes("mode"),
         yes("placement"),
@@ -126,9 +122,9 @@ pub static ATTACHMENT: Table = Table {
         yes("gw_priority"),
         later("interface_name", "remove the key; the interface of the first network is eth0"),
         yes("ipv4_address"),
-        later("ipv6_address", "use the service name, which resolves within the network"),
+        warning("ipv6_address", "`ipv6_address` has no effect, because containers have only IPv4"),
         later("link_local_ips", "remove the key"),
-        no("mac_address", "fixed MAC addresses are not supported; remove the key"),
+        warning("mac_address", "`mac_address` has no effect; Docker chooses the address"),
         yes("priority"),
     ],
 };
@@ -194,7 +190,7 @@ pub static NETWORK: Table = Table {
         yes("driver"),
         yes("driver_opts"),
         yes("enable_ipv4"),
-        later("enable_ipv6", "remove the key; containers use only IPv4"),
+        warning("enable_ipv6", "`enable_ipv6` has no effect; the containers have only IPv4"),
         yes("external"),
         yes("internal"),
         yes("ipam"),

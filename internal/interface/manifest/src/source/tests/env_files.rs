@@ -81,3 +81,24 @@ fn env_file_values_are_marked_as_interpolated() {
         environment.entries().iter().map(|entry| entry.value.as_scalar().unwrap().interpolated).collect();
     assert_eq!(marked, [true, true, false]);
 }
+
+#[test]
+fn an_env_file_that_many_services_use_is_sent_once() {
+    let variables = String::from_iter((0..200).map(|number| format!("SETTING_{number}=value-{number}\n")));
+    let service = |number| format!("  s{number}: {{image: a, env_file: app.env, environment: {{OWN: '{number}'}}}}\n");
+    let compose = format!("services:\n{}", String::from_iter((0..57).map(service)));
+    let mut case = Case::new(&[("compose.yaml", &compose), ("app.env", &variables)]);
+    case.request.parsing_mode = crate::ParsingMode::ComposeUp;
+    let checked = crate::check(&crate::MapFiles::new(case.files), &case.request, &Default::default());
+    let (sent, spec) = (checked.project.unwrap().compose_yaml, checked.resolution.spec.unwrap());
+    assert_eq!(sent.matches("value-199").count(), 1);
+    assert_eq!(spec.services["s56"].hidden_environment.len(), 200);
+    assert_eq!(crate::resolve("deployment: d", &sent, &Default::default(), &Default::default()).spec, Some(spec));
+}
+
+#[test]
+fn a_seccomp_profile_and_the_home_directory_are_resolved() {
+    let compose = "services: {a: {security_opt: ['seccomp:p.json'], volumes: ['${HOME}/a:/a']}}";
+    Case::new(&[("compose.yaml", compose), ("p.json", "{}\n")])
+        .becomes("services: {a: {security_opt: ['seccomp={}'], volumes: ['~/a:/a']}}");
+}

@@ -64,18 +64,13 @@ fn an_override_file_may_change_included_services() {
 }
 
 #[test]
-fn included_resources_conflict_only_if_they_differ() {
-    let with = |own: &str| {
-        Case::new(&[
-            ("compose.yml", &format!("include: [b.yml]\nservices: {{db: {{image: {own}}}}}\nvolumes: {{v: }}")),
-            ("b.yml", "services: {db: {image: b}}\nvolumes: {v: }"),
-        ])
-    };
-    with("b").becomes("services: {db: {image: b}}\nvolumes: {v: }");
-    with("c").fails(
-        "include[0]: `db` in `services` is defined differently in this project (compose.yml:2) and in the included \
-         project (b.yml:1)",
-    );
+fn a_project_overrides_what_it_includes_and_a_later_include_an_earlier_one() {
+    Case::new(&[
+        ("compose.yml", "include: [a.yml, b.yml]\nservices: {db: {environment: {A: own}}}\nvolumes: {v: }"),
+        ("a.yml", "services: {db: {image: a, environment: {A: a, B: a}}}\nvolumes: {v: }"),
+        ("b.yml", "services: {db: {image: b}}"),
+    ])
+    .becomes("services: {db: {image: b, environment: {A: own, B: a}}}\nvolumes: {v: }");
 }
 
 #[test]
