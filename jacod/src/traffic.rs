@@ -21,7 +21,11 @@ impl Traffic for ClusterTraffic {
         Box::pin(async move {
             let local = self.data_plane.withdraw_local(&container_id, timeout);
             let remote = self.peers.withdraw(&container_id, timeout);
-            let (left, (), ()) = tokio::join!(local, remote, self.discovery.withdraw(&container_id));
+            let direct = async {
+                self.discovery.withdraw(&container_id).await;
+                self.discovery.await_direct_clients(&container_id, timeout).await;
+            };
+            let (left, (), ()) = tokio::join!(local, remote, direct);
             self.discovery.await_callers(&container_id).await;
             if left > 0 {
                 tracing::info!(container = %container_id, left, "drain timed out; stopping the container with requests in flight");

@@ -248,6 +248,7 @@ impl Client {
                 protocol: Protocol::Tcp,
                 host_port: 8000 + u16::try_from(random.below(DEPLOYMENTS)).unwrap_or(0),
                 target: 80,
+                binding: Default::default(),
             }],
             placement: if random.percent(30) { Placement::Global } else { Placement::Spread },
             ..service("img", 1 + u32::try_from(random.below(3)).unwrap_or(0))

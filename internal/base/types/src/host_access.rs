@@ -113,9 +113,10 @@ impl HostAccess {
             container: _,
         } = service;
         depends_on.values().for_each(|Dependency { condition: _, required: _, restart: _ }| ());
-        for PublishedPort { protocol: _, host_port, target: _ } in ports {
-            if *host_port < FIRST_UNPRIVILEGED_PORT {
-                self.add("ports", host_port.to_string());
+        for PublishedPort { protocol: _, host_port, target: _, binding } in ports {
+            // A wide range has no listener, so it takes the traffic of any process on the host that uses one of its ports.
+            if *host_port < FIRST_UNPRIVILEGED_PORT || binding.last_port.is_some() {
+                self.add("ports", format!("{host_port}{}", binding.range_suffix()));
             }
         }
     }

@@ -18,6 +18,7 @@ mod mount;
 mod needs;
 mod network;
 mod node_rules;
+mod ports;
 mod preview;
 mod probe;
 mod replace_order;
@@ -39,9 +40,8 @@ pub use context::{
     files_digest,
 };
 pub use deployment::{
-    Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, ImageSource, JoinedNetwork, Placement,
-    Protocol, PublishedPort, PullPolicy, Replication, Reschedule, ServiceSpec, StoppedService, Templates,
-    is_ingress_port,
+    Dependency, DependencyCondition, DeploymentSpec, ImageSource, JoinedNetwork, Placement, PullPolicy, Replication,
+    Reschedule, ServiceSpec, StoppedService, Templates,
 };
 pub use files::{
     MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,
@@ -57,6 +57,9 @@ pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};
 pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
 pub use node_rules::{Constraint, NodeRules};
+pub use ports::{
+    Forwarding, HTTP_PORT, HTTPS_PORT, PROXY_PROTOCOL_LABEL, PortBinding, Protocol, PublishedPort, is_ingress_port,
+};
 pub(crate) use preview::LABEL_SEPARATOR;
 pub use preview::{PreviewMarker, PreviewRules, preview_name, split_preview_name};
 pub use probe::{Check, Probe};

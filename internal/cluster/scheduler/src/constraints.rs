@@ -61,7 +61,8 @@ impl<'a> PlacementConstraints<'a> {
             }
             let followed = socket_peers::nodes_to_follow(view, spec, service);
             let has_node = !existing.is_empty() || service_data.values().any(|data| data.node().is_some());
-            if !followed.is_empty() && !(has_node && socket_peers::is_anchored(spec, name, service)) {
+            let stays = || has_node && socket_peers::is_anchored(spec, name, service);
+            if !followed.is_empty() && !stays() {
                 for node in cluster.nodes().filter(|node| !followed.contains(&node.id)) {
                     service_exclusions.entry(node.id).or_insert(Exclusion::OtherEngine);
                 }

@@ -42,6 +42,7 @@ pub use access::{InitialCredentials, NewToken, add_initial_credentials, issue_to
 pub use adjust_spec::{drop_unsupported_restarts, protect_used_paths};
 pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
+pub use claims::is_port_skipped;
 pub use data_images::{ImageChange, ImageConfigs, changed_images, image_changes};
 pub use delete::{Deleted, delete};
 pub use exec::authorize_exec;

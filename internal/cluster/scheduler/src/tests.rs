@@ -121,7 +121,15 @@ fn with_dependency(mut service: ServiceSpec, on: &str, condition: DependencyCond
 }
 
 fn with_port(service: ServiceSpec) -> ServiceSpec {
-    ServiceSpec { ports: vec![PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target: 80 }], ..service }
+    ServiceSpec {
+        ports: vec![PublishedPort {
+            protocol: Protocol::Tcp,
+            host_port: 8080,
+            target: 80,
+            binding: Default::default(),
+        }],
+        ..service
+    }
 }
 
 pub(crate) fn hosts(names: &[&str]) -> Placement {

@@ -181,6 +181,7 @@ fn remarks_on_spec(view: &View, scoped_view: &View, spec: &DeploymentSpec) -> Ve
     remarks.extend(render::shared_data_remarks(scoped_view, spec));
     remarks.extend(render::scaling_remarks(scoped_view, spec));
     remarks.extend(render::replication_remarks(scoped_view, spec));
+    remarks.extend(render::port_remarks(view, spec));
     remarks.extend(shared_name_remark(view, scoped_view, spec));
     remarks
 }

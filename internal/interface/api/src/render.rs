@@ -2,6 +2,7 @@
 
 mod autoscaling;
 mod certificate;
+mod client_addresses;
 mod deployment;
 mod downtime;
 mod left_data;
@@ -14,6 +15,7 @@ mod route;
 mod scheduling;
 
 pub(crate) use certificate::{certificate_remarks, certificates};
+pub(crate) use client_addresses::port_remarks;
 pub(crate) use deployment::{
     deployment, history, left_data_remarks, replication_remarks, scaling_remarks, services, shared_data_remarks,
     unmounted_data_remarks,

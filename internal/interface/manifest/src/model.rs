@@ -4,6 +4,7 @@
 //! that these steps should have removed is rejected by name. Parsing continues after an error, so that all problems are
 //! reported at once.
 
+mod bindings;
 mod check;
 mod connect;
 mod depends;
@@ -88,6 +89,9 @@ pub fn build(
     let build_secrets = builds.flat_map(|build| build.secrets.clone()).collect();
     let secrets = secrets::declared(&mut report, &sections.secrets, &used, &build_secrets);
     sections.allow_one_shot_services_to_exit(&mut report);
+    if jaco.is_compose_up {
+        bindings::complete(&mut report, &mut sections.drafts, options);
+    }
     check::all(&mut report, &root, jaco, &sections.drafts, options);
     sections.allow_portless_services_to_complete(jaco);
     let paths_to_make =
@@ -138,7 +142,7 @@ pub(crate) struct ServiceWithOverrides {
     replicas: u32,
     exclusive: bool,
     autoscale: Option<jaco_types::Autoscale>,
-    keep_client_address: bool,
+    keep_client_address: Option<bool>,
     reschedule: jaco_types::Reschedule,
     on_secret_change: jaco_types::OnSecretChange,
     /// Where the replica count and placement are defined.
@@ -156,7 +160,7 @@ impl ServiceWithOverrides {
             replicas,
             exclusive: false,
             autoscale: None,
-            keep_client_address: false,
+            keep_client_address: None,
             reschedule: jaco_types::Reschedule::Auto,
             on_secret_change: Default::default(),
             position,
@@ -166,8 +170,12 @@ impl ServiceWithOverrides {
     fn into_spec(self) -> ServiceSpec {
         let mut hidden_environment = self.draft.redacted_variables;
         hidden_environment.retain(|variable| self.draft.container.environment.contains_key(variable));
-        let published =
-            |p: &ports::Port| jaco_types::PublishedPort { protocol: p.protocol, host_port: p.host, target: p.target };
+        let published = |p: &ports::Port| jaco_types::PublishedPort {
+            protocol: p.protocol,
+            host_port: p.host,
+            target: p.target,
+            binding: p.binding.clone(),
+        };
         let mut ports: Vec<_> = self.draft.ports.iter().map(published).collect();
         ports.sort();
         let (restart, restart_limits) = self.draft.restart.unwrap_or_default();
@@ -191,7 +199,7 @@ impl ServiceWithOverrides {
             pull_policy: self.draft.pull_policy,
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
-            keep_client_address: self.keep_client_address,
+            keep_client_address: self.keep_client_address == Some(true),
             shares_engine: false,
             hidden_environment: hidden_environment.into_iter().collect(),
             restarts: 0,
@@ -283,7 +291,7 @@ impl<'a> Sections<'a> {
                 }
             }
             service.keep_client_address = overrides.keep_client_address;
-            if service.keep_client_address && service.draft.ports.is_empty() {
+            if service.keep_client_address == Some(true) && service.draft.ports.is_empty() {
                 let text = "`keep_client_address` has no effect without `ports`; routes pass the client IP address \
                             in X-Forwarded-For";
                 report.note("keep_client_address.no_ports", &overrides.position, text);

@@ -174,9 +174,9 @@ impl Sockets {
 }
 
 impl PortKeeper for Sockets {
-    fn keep(&self, protocol: Protocol, port: u16, socket: BorrowedFd<'_>) {
-        match socket.try_clone_to_owned() {
-            Ok(duplicate) => self.set(SocketName::Port(protocol, port), [duplicate]),
+    fn keep(&self, protocol: Protocol, port: u16, sockets: &[BorrowedFd<'_>]) {
+        match sockets.iter().map(BorrowedFd::try_clone_to_owned).collect::<Result<Vec<_>, _>>() {
+            Ok(duplicates) => self.set(SocketName::Port(protocol, port), duplicates),
             Err(error) => tracing::warn!(port, %error, "cannot retain the socket of a published port for an upgrade"),
         }
     }

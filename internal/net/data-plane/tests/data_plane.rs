@@ -89,7 +89,7 @@ impl Host {
         };
         Table {
             routes: vec![RouteRule { domain: "a.example".to_owned(), ..RouteRule::default() }],
-            ports: vec![PortRule { protocol: Protocol::Tcp, host_port: self.port, backend: 0 }],
+            ports: vec![PortRule { protocol: Protocol::Tcp, host_port: self.port, backend: 0, addresses: Vec::new() }],
             backends: vec![backend],
             dashboard: Some("ui.example".to_owned()),
             ..Table::default()

@@ -54,23 +54,34 @@ pub enum HttpListener {
     Inherited(TcpListener),
 }
 
-/// Opens a listening socket. `reuse_port` allows additional sockets on the same address (`SO_REUSEPORT`). Without it, an
-/// address that another process uses is an error.
-pub(crate) fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+/// Opens one of several listening sockets on the same address.
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = socket(address, Type::STREAM, Protocol::TCP)?;
     socket.set_reuse_address(true)?;
-    if reuse_port {
-        socket.set_reuse_port(true)?;
-    }
+    socket.set_reuse_port(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
 
-pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    let socket = socket(address, Type::DGRAM, Protocol::UDP)?;
+/// Opens the socket of a published port. Its address may be on another node, or be a floating IP that arrives later.
+pub(crate) fn bind_port(address: SocketAddr, is_tcp: bool) -> io::Result<Socket> {
+    let socket = if is_tcp {
+        socket(address, Type::STREAM, Protocol::TCP)?
+    } else {
+        socket(address, Type::DGRAM, Protocol::UDP)?
+    };
+    socket.set_reuse_address(is_tcp)?;
+    if address.is_ipv6() {
+        socket.set_freebind_v6(true)?;
+    } else {
+        socket.set_freebind_v4(true)?;
+    }
     socket.bind(&address.into())?;
-    Ok(socket.into())
+    if is_tcp {
+        socket.listen(BACKLOG)?;
+    }
+    Ok(socket)
 }
 
 fn socket(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {
@@ -126,11 +137,11 @@ fn bind_shared(address: SocketAddr, workers: usize) -> io::Result<(SocketAddr, V
     probe.set_reuse_address(true)?;
     probe.bind(&address.into())?;
     drop(probe);
-    let first = bind_tcp(address, true)?;
+    let first = bind_tcp(address)?;
     let address = first.local_addr()?;
     let mut sockets = vec![first];
     for _ in 1..workers {
-        sockets.push(bind_tcp(address, true)?);
+        sockets.push(bind_tcp(address)?);
     }
     Ok((address, sockets))
 }

@@ -39,7 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options for opening the ports.
 pub(crate) struct Setup {
-    /// Address that all ports listen on.
+    /// Address that ports listen on by default.
     pub(crate) address: IpAddr,
     /// Sockets inherited from the previous process.
     pub(crate) inherited: Vec<PortSocket>,
@@ -74,8 +74,10 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
 /// An open port.
 struct OpenPort {
     closed: CancellationToken,
-    /// Shared with the listener's task; `None` for UDP.
-    listener: Option<Arc<TcpListener>>,
+    /// The addresses from the table, or `None` for the default.
+    addresses: Option<Vec<IpAddr>>,
+    /// Shared with the listeners' tasks; empty for UDP.
+    listeners: Vec<Arc<TcpListener>>,
 }
 
 struct Listeners {
@@ -94,7 +96,7 @@ struct Listeners {
 impl Listeners {
     fn new(shared: Arc<Shared>, setup: Setup) -> Self {
         let Setup { address, inherited, keeper, threads } = setup;
-        let unclaimed = Unclaimed::new(inherited, address, keeper.as_ref());
+        let unclaimed = Unclaimed::new(inherited, keeper.as_ref());
         let usage = Arc::new(PortUsage::new(&shared.limits));
         Listeners {
             shared,
@@ -115,12 +117,11 @@ impl Listeners {
         let table = self.shared.table.load_full();
         let keeper = &self.keeper;
         self.open.retain(|key, open| {
-            let is_published = table.ports.contains_key(key);
+            let is_published =
+                table.ports.contains_key(key) && table.port_addresses.get(key) == open.addresses.as_ref();
             if !is_published {
                 open.closed.cancel();
-                if let Some(listener) = &open.listener {
-                    inherited::stop_listening(listener.as_ref());
-                }
+                open.listeners.iter().for_each(|listener| inherited::stop_listening(listener.as_ref()));
                 keeper.forget(key.0, key.1);
             }
             is_published
@@ -130,7 +131,7 @@ impl Listeners {
             if self.open.contains_key(key) {
                 continue;
             }
-            match self.listen(*key) {
+            match self.listen(*key, table.port_addresses.get(key)) {
                 Ok(open) => {
                     self.open.insert(*key, open);
                 }
@@ -150,31 +151,35 @@ impl Listeners {
         });
     }
 
-    fn listen(&mut self, key: PortKey) -> io::Result<OpenPort> {
-        let socket = match self.unclaimed.take(key) {
+    fn listen(&mut self, key: PortKey, addresses: Option<&Vec<IpAddr>>) -> io::Result<OpenPort> {
+        let wanted = addresses.map_or(std::slice::from_ref(&self.address), Vec::as_slice);
+        let sockets = match self.unclaimed.take(key, wanted, self.keeper.as_ref()) {
             Some(inherited) => inherited,
-            None => PortSocket::bind_with_fallback(key, self.address)?,
+            None => wanted.iter().map(|own| PortSocket::bind_with_fallback(key, *own)).collect::<Result<_, _>>()?,
         };
+        // Nothing is served until every socket is ready, because a failure would leave the others open.
+        let (mut listeners, mut datagram_sockets) = (Vec::new(), Vec::new());
+        for socket in sockets {
+            match socket {
+                PortSocket::Tcp(listener) => listeners.push(Arc::new(TcpListener::from_std(listener)?)),
+                PortSocket::Udp(socket) => {
+                    packet_info::enable(&socket)?;
+                    datagram_sockets.push(UdpSocket::from_std(socket)?);
+                }
+            }
+        }
+        let descriptors = listeners.iter().map(AsFd::as_fd).chain(datagram_sockets.iter().map(AsFd::as_fd));
+        self.keeper.keep(key.0, key.1, &Vec::from_iter(descriptors));
         let closed = CancellationToken::new();
-        let shared = Arc::clone(&self.shared);
-        let usage = Arc::clone(&self.usage);
-        let port = Port { shared, usage, key, closed: closed.clone() };
-        let listener = match socket {
-            PortSocket::Tcp(listener) => {
-                let listener = Arc::new(TcpListener::from_std(listener)?);
-                self.keeper.keep(key.0, key.1, listener.as_fd());
-                self.tasks.spawn(tcp::serve(port, Arc::clone(&listener), Arc::clone(&self.threads)));
-                Some(listener)
-            }
-            PortSocket::Udp(socket) => {
-                packet_info::enable(&socket)?;
-                let socket = UdpSocket::from_std(socket)?;
-                self.keeper.keep(key.0, key.1, socket.as_fd());
-                self.tasks.spawn(udp::serve(port, socket));
-                None
-            }
-        };
-        Ok(OpenPort { closed, listener })
+        let port =
+            Port { shared: Arc::clone(&self.shared), usage: Arc::clone(&self.usage), key, closed: closed.clone() };
+        for listener in &listeners {
+            self.tasks.spawn(tcp::serve(port.clone(), Arc::clone(listener), Arc::clone(&self.threads)));
+        }
+        for socket in datagram_sockets {
+            self.tasks.spawn(udp::serve(port.clone(), socket));
+        }
+        Ok(OpenPort { closed, addresses: addresses.cloned(), listeners })
     }
 
     /// Closes this process's sockets. The duplicates that the [`PortKeeper`] (such as systemd) holds continue to queue

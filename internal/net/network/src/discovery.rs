@@ -9,12 +9,13 @@ use jaco_runtime::engine::Container;
 use jaco_runtime::{Addressing, NetworkError, NetworkStatus, Networks};
 use jaco_state::{BoxFuture, WatchFrom};
 use jaco_task::Supervisor;
-use jaco_types::{DeploymentSpec, Egress, NodeId, ReplicaDesired, UserError};
+use jaco_types::{DeploymentSpec, Egress, Forwarding, NodeId, PublishedPort, ReplicaDesired, UserError};
 use tokio::sync::watch;
 
 use crate::bridges::{Bridges, replica_networks};
 use crate::callers::{self, Callers};
 use crate::error::{BridgeError, MeshError};
+use crate::firewall::conntrack;
 use crate::helper::{Outcome, Request, Task};
 use crate::host::Host;
 use crate::local::LocalContainer;
@@ -29,6 +30,7 @@ const MAX_SPEED_TESTS: usize = 32;
 /// How long to wait for this node's copy of the cluster state to show that a stopping container no longer receives
 /// traffic. Without a leader, the wait always times out.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The networking subsystem of this node.
 pub struct Discovery {
@@ -101,6 +103,32 @@ impl Discovery {
         if self.host.sync().await.is_ok() {
             drop(self.redirector.apply().await);
         }
+    }
+
+    /// Waits until the kernel forwards no connection to a withdrawn container on this node, or until the timeout.
+    pub async fn await_direct_clients(&self, container: &str, timeout: Duration) {
+        let view = self.shared.options.store.view();
+        let Some(found) = self.shared.local.borrow().containers().find(|found| found.id == container).cloned() else {
+            return;
+        };
+        let is_direct = |port: &PublishedPort| port.binding.forwarding != Forwarding::Proxy;
+        if !found.spec(&view).is_some_and(|(_, service)| service.ports.iter().any(is_direct)) {
+            return;
+        }
+        let addresses: Arc<[_]> = found.addresses.values().flatten().copied().collect();
+        let drained = async {
+            // conntrack events would need a subscription for every flow on the host.
+            let mut polls = tokio::time::interval(CONNECTION_POLL_INTERVAL);
+            loop {
+                polls.tick().await;
+                let addresses = Arc::clone(&addresses);
+                let check = tokio::task::spawn_blocking(move || conntrack::has_connections_to(&addresses));
+                if !matches!(check.await, Ok(Ok(true))) {
+                    return;
+                }
+            }
+        };
+        let _elapsed = tokio::time::timeout(timeout, drained).await;
     }
 
     /// Waits briefly for other containers to close their connections to a container on this node that is about to stop.

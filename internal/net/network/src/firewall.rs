@@ -19,6 +19,7 @@ use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket,
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub(crate) use syn_filter::SynFilter;
+pub(crate) use table::TAILSCALE_PORT;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 

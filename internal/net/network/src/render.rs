@@ -1,32 +1,27 @@
 //! Derives a node's desired firewall, WireGuard mesh, routes and DNS names from the cluster state. Does no I/O.
 
 mod names;
+mod ports;
 #[cfg(test)]
 mod tests;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 use jaco_state::View;
 use jaco_types::ranges::{is_strict_subnet, overlap};
-use jaco_types::{
-    AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, PortRoute, ReplicaDesired,
-    ReplicaObserved, Stored, Subnet,
-};
+use jaco_types::{AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, Stored, Subnet};
 
 use crate::addresses::is_member;
 use crate::dns::table::NameTable;
-use crate::firewall::{Bridge, KernelPort, Policy};
+use crate::firewall::{Bridge, Policy};
 use crate::helper::ContainerRoutes;
-use crate::local::{ContainerInstance, LocalContainer, LocalState, ipv4};
+use crate::local::{ContainerInstance, LocalContainer, LocalState};
 use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
 pub(crate) use zones::Zones;
-
-/// Maximum number of `keep_client_address` rules, one per port and replica. The ingress proxies any further ports.
-const MAX_PORT_RULES: usize = 1024;
 
 /// The desired network configuration of one node.
 pub(crate) struct DesiredNetwork {
@@ -60,7 +55,8 @@ pub(crate) fn render(
         mesh: cluster.mesh_cidr,
         dns_port,
         bridges: bridges.collect(),
-        ports: input.kernel_ports(),
+        ports: ports::kernel_ports(&input),
+        masked_gateways: ports::masked_gateways(&input),
         sandboxes: crate::sandboxes::policy(view),
     };
     let routes = local
@@ -172,36 +168,6 @@ impl<'a> Input<'a> {
             ranges,
             mtu,
         })
-    }
-
-    fn kernel_ports(&self) -> Vec<KernelPort> {
-        let uses_kernel_forwarding = |port: &&PortRoute| {
-            let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
-            // Add no rule for a port that another process is using, because the rule would steal its traffic.
-            let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port))
-                || jaco_types::is_ingress_port(port.protocol, port.host_port);
-            service.is_some_and(|service| service.keep_client_address) && !is_taken
-        };
-        let ports = self.view.list::<PortRoute>().filter(uses_kernel_forwarding).map(|port| {
-            let local_replicas = self.view.on_node::<ReplicaDesired>(self.node);
-            let targets = local_replicas
-                .filter(|replica| replica.deployment == port.deployment && replica.service == port.service)
-                .filter_map(|replica| {
-                    let observed = self
-                        .view
-                        .get::<ReplicaObserved>(replica.id.as_str())
-                        .filter(|observed| observed.node == self.node)?;
-                    let (_, endpoints) = observed.serving(replica)?;
-                    Some(SocketAddrV4::new(ipv4(endpoints.first()?.address)?, port.target))
-                });
-            KernelPort { protocol: port.protocol, port: port.host_port, targets: targets.collect() }
-        });
-        let mut rules = 0;
-        let within_limit = |port: &KernelPort| {
-            rules += port.targets.len();
-            rules <= MAX_PORT_RULES
-        };
-        ports.filter(|port| !port.targets.is_empty()).take_while(within_limit).collect()
     }
 
     /// Returns `None` for a container with one network, where the default route is enough.

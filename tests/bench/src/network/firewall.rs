@@ -69,5 +69,6 @@ fn policy(networks: u32) -> anyhow::Result<Policy> {
         dns_port: 653,
         bridges,
         ports: Vec::new(),
+        masked_gateways: Default::default(),
     })
 }

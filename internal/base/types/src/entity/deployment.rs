@@ -168,4 +168,7 @@ pub struct PortRoute {
     pub service: ServiceName,
     /// The service's container port.
     pub target: u16,
+    /// Where and how the port is opened. Since feature level 8.
+    #[serde(default, skip_serializing_if = "crate::spec::serde_help::is_default")]
+    pub binding: crate::PortBinding,
 }

@@ -215,7 +215,7 @@ entities! {
     DeploymentRevision, |record| DeploymentRevision::key_of(&record.deployment, record.revision);
     RevisionCounter, |record| record.deployment.to_string();
     Route, |record| Route::key_of(&record.domain, &record.path);
-    PortRoute, |record| PortRoute::key_of(record.protocol, record.host_port);
+    PortRoute, |record| PortRoute::key_of(record.protocol, record.host_port) + &record.binding.range_suffix();
     ReplicaDesired, |record| record.id.to_string();
     ReplicaObserved, |record| record.id.to_string();
     Subnet, |record| Subnet::key_of(&record.scope, record.node);

@@ -184,7 +184,12 @@ fn volume_needs_host_access_unless_the_deployment_owns_it() {
 fn ports_of_the_hosts_own_services_are_listed() {
     let mut shop = deployment("{}");
     let web = shop.services.values_mut().next().unwrap();
-    let port = |host_port| PublishedPort { protocol: crate::Protocol::Tcp, host_port, target: 80 };
+    let port = |host_port| PublishedPort {
+        protocol: crate::Protocol::Tcp,
+        host_port,
+        target: 80,
+        binding: Default::default(),
+    };
     web.ports = [22, 1023, 1024, 8080].map(port).to_vec();
     assert_eq!(access_of(&shop).0, "ports=22,1023");
 }

@@ -8,7 +8,7 @@ use super::sandbox::SandboxTemplate;
 use super::serde_help::is_default;
 use super::{
     Autoscale, ContainerSpec, JobSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange,
-    RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, VolumeSpec,
+    PublishedPort, RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, VolumeSpec,
 };
 use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
 use crate::scope::NetworkScope;
@@ -426,47 +426,6 @@ impl DependencyCondition {
             DependencyCondition::Completed => "service_completed_successfully",
         }
     }
-}
-
-/// The transport protocol of a published port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Protocol {
-    /// TCP.
-    Tcp,
-    /// UDP.
-    Udp,
-}
-
-impl Protocol {
-    /// `tcp` or `udp`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-        }
-    }
-}
-
-/// The ingress's TCP ports. A service that publishes one receives the traffic that no route matches.
-pub const HTTP_PORT: u16 = 80;
-/// See [`HTTP_PORT`].
-pub const HTTPS_PORT: u16 = 443;
-
-/// Whether a published port is served by the ingress's listeners instead of a dedicated listener.
-pub fn is_ingress_port(protocol: Protocol, host_port: u16) -> bool {
-    protocol == Protocol::Tcp && matches!(host_port, HTTP_PORT | HTTPS_PORT)
-}
-
-/// A host port opened on every node and forwarded to a running replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PublishedPort {
-    /// Protocol.
-    pub protocol: Protocol,
-    /// Port on the nodes.
-    pub host_port: u16,
-    /// Port in the container.
-    pub target: u16,
 }
 
 impl DeploymentSpec {

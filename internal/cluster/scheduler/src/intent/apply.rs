@@ -61,6 +61,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     routes::check_feature_level(view, spec)?;
     super::rollouts::check_spec(view, spec)?;
     claims::check_duplicates(spec)?;
+    claims::check_port_ranges(view, spec)?;
     claims::check_container_names(view, spec)?;
 
     let counter = view.get::<RevisionCounter>(name.as_str());
@@ -79,7 +80,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         crate::replication::record_apply(&mut transaction, view, spec, &request.replication_support)?;
     }
     super::sandboxes::check(&mut transaction, view, spec)?;
-    claims::reconcile(&mut transaction, view, name, &claims::desired_claims(spec))?;
+    claims::reconcile(&mut transaction, view, name, &claims::desired_claims(view, spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });
     transaction.put(DeploymentRevision {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::{Transaction, View};
 use jaco_types::{
     CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardSite, DeploymentName, DeploymentSpec, Domain, NetworkScope,
-    Placement, Protocol, ReplicaDesired, Route, RouteTls, ServiceName,
+    Placement, PortRoute, PublishedPort, ReplicaDesired, Route, RouteTls, ServiceName,
 };
 
 use crate::error::ClaimError;
@@ -15,7 +15,7 @@ pub(super) type DesiredClaims = BTreeMap<(ClaimKind, String), String>;
 
 /// Returns the claims that a spec needs. Both the prefix of a service's replica ids and an explicit `container_name`
 /// are claimed as container names. External volumes are not claimed.
-pub(super) fn desired_claims(spec: &DeploymentSpec) -> DesiredClaims {
+pub(super) fn desired_claims(view: &View, spec: &DeploymentSpec) -> DesiredClaims {
     let mut desired_claims = DesiredClaims::new();
     let mut claim = |kind, key: String| {
         desired_claims.insert((kind, key), String::new());
@@ -25,8 +25,8 @@ pub(super) fn desired_claims(spec: &DeploymentSpec) -> DesiredClaims {
         if let Some(container_name) = &service.container.container_name {
             claim(ClaimKind::ContainerName, container_name.clone());
         }
-        for port in &service.ports {
-            claim(ClaimKind::Port, port_key(port.protocol, port.host_port));
+        for port in service.ports.iter().filter(|port| !is_port_skipped(view, &spec.name, port)) {
+            claim(ClaimKind::Port, port_key(port));
         }
     }
     for (key, network) in spec.networks.iter().filter(|(_, network)| network.external.is_none()) {
@@ -49,8 +49,31 @@ pub(super) fn desired_claims(spec: &DeploymentSpec) -> DesiredClaims {
 }
 
 /// Returns the key of a port claim, such as `tcp/8080`.
-pub(super) fn port_key(protocol: Protocol, host_port: u16) -> String {
-    format!("{}/{host_port}", protocol.as_str())
+fn port_key(port: &PublishedPort) -> String {
+    format!("{}/{}{}", port.protocol.as_str(), port.host_port, port.binding.range_suffix())
+}
+
+/// Whether a port on specific addresses stays closed, because another deployment has the same port. That is no error,
+/// because the other modes accept such files.
+pub fn is_port_skipped(view: &View, deployment: &DeploymentName, port: &PublishedPort) -> bool {
+    let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Port, &port_key(port)));
+    !port.binding.addresses.is_empty() && claim.is_some_and(|claim| claim.owner != *deployment)
+}
+
+/// Rejects a wide port range that overlaps one of another deployment.
+pub(super) fn check_port_ranges(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
+    let ports = spec.services.values().flat_map(|service| &service.ports);
+    for port in ports.filter(|port| port.binding.last_port.is_some() && !is_port_skipped(view, &spec.name, port)) {
+        let range = port.binding.range(port.host_port);
+        let overlaps = |other: &&PortRoute| {
+            let is_overlapping = other.binding.last_port >= Some(*range.start()) && other.host_port <= *range.end();
+            other.deployment != spec.name && other.protocol == port.protocol && is_overlapping
+        };
+        if let Some(other) = view.list::<PortRoute>().find(overlaps) {
+            return Err(conflict(ClaimKind::Port, &port_key(port), &other.deployment));
+        }
+    }
+    Ok(())
 }
 
 /// Acquires the wanted claims and releases all other claims of the deployment. Fails if another deployment owns a
@@ -250,7 +273,7 @@ pub(super) fn check_duplicates(spec: &DeploymentSpec) -> Result<(), ClaimError> 
     };
     for (name, service) in &spec.services {
         for port in &service.ports {
-            check_unique(ClaimKind::Port, port_key(port.protocol, port.host_port), name)?;
+            check_unique(ClaimKind::Port, port_key(port), name)?;
         }
         let has_multiple_replicas = service.replicas > 1 || service.placement == Placement::Global;
         if let Some(container_name) = &service.container.container_name {

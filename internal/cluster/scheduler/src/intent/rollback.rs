@@ -78,7 +78,7 @@ pub(super) fn reactivate(transaction: &mut Transaction, view: &View, spec: &Depl
     super::projects::check(transaction, view, spec)?;
     networks::check(transaction, view, spec)?;
     super::sandboxes::check(transaction, view, spec)?;
-    claims::reconcile(transaction, view, &spec.name, &claims::desired_claims(spec))?;
+    claims::reconcile(transaction, view, &spec.name, &claims::desired_claims(view, spec))?;
     routes::replace(transaction, view, &spec.name, Some(spec));
     Ok(())
 }

@@ -18,7 +18,7 @@ pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<
             || route.options != RouteOptions::default()
     };
     let needs_https = spec.routes.iter().any(needs_https_level)
-        || ports_of(spec).iter().any(|port| is_ingress_port(port.protocol, port.host_port));
+        || ports_of(view, spec).iter().any(|port| is_ingress_port(port.protocol, port.host_port));
     if needs_https && !view.cluster().is_some_and(ClusterMeta::has_https) {
         return Err(MissingFeature::Https);
     }
@@ -36,7 +36,7 @@ pub(super) fn replace(
     let routes = view.list::<Route>().filter(|route| route.deployment == *deployment);
     replace_records(transaction, routes, spec.map(routes_of).unwrap_or_default());
     let ports = view.list::<PortRoute>().filter(|port| port.deployment == *deployment);
-    replace_records(transaction, ports, spec.map(ports_of).unwrap_or_default());
+    replace_records(transaction, ports, spec.map(|spec| ports_of(view, spec)).unwrap_or_default());
 }
 
 fn routes_of(spec: &DeploymentSpec) -> Vec<Route> {
@@ -53,16 +53,19 @@ fn routes_of(spec: &DeploymentSpec) -> Vec<Route> {
     spec.routes.iter().map(route).collect()
 }
 
-fn ports_of(spec: &DeploymentSpec) -> Vec<PortRoute> {
+fn ports_of(view: &View, spec: &DeploymentSpec) -> Vec<PortRoute> {
     let services = spec.services.iter();
     services
         .flat_map(|(name, service)| {
-            service.ports.iter().map(|port| PortRoute {
-                protocol: port.protocol,
-                host_port: port.host_port,
-                deployment: spec.name.clone(),
-                service: name.clone(),
-                target: port.target,
+            service.ports.iter().filter(|port| !super::claims::is_port_skipped(view, &spec.name, port)).map(|port| {
+                PortRoute {
+                    protocol: port.protocol,
+                    host_port: port.host_port,
+                    deployment: spec.name.clone(),
+                    service: name.clone(),
+                    target: port.target,
+                    binding: port.binding.clone(),
+                }
             })
         })
         .collect()

@@ -116,3 +116,22 @@ fn backends_follow_the_proxy_of_another_deployment_and_it_follows_those_with_dat
     world.settle();
     assert_eq!(hosts_of(&world, &["proxy", "shop", "wiki"]), "bbbb");
 }
+
+#[test]
+fn a_taken_loopback_port_is_skipped_and_overlapping_ranges_conflict() {
+    let world = World::current(&["a"]);
+    let publish = |name, host_port, binding| {
+        let ports = vec![PublishedPort { protocol: Protocol::Udp, host_port, target: host_port, binding }];
+        world.try_apply(up(name, [("web", ServiceSpec { ports, ..service(1) })]))
+    };
+    let loopback = || PortBinding { addresses: vec!["127.0.0.1".parse().unwrap()], ..Default::default() };
+    let range = |last| PortBinding { last_port: Some(last), ..Default::default() };
+    for (name, port, binding) in [("one", 5000, loopback()), ("two", 5000, loopback()), ("rtp", 5000, range(6000))] {
+        publish(name, port, binding).unwrap();
+    }
+    assert_eq!(publish("turn", 6000, range(7000)).unwrap_err().code, ErrorCode::PortConflict);
+    assert_eq!(
+        Vec::from_iter(world.view().list::<PortRoute>().map(|port| port.deployment.to_string())),
+        ["one", "rtp"]
+    );
+}

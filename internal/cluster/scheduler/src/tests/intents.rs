@@ -18,8 +18,15 @@ fn route(domain: &str, path: &str, tls: RouteTls) -> RouteSpec {
 /// Returns a deployment with one service and these routes and TCP ports.
 fn shop(name: &str, routes: &[RouteSpec], ports: &[u16]) -> DeploymentSpec {
     let mut web = service(1);
-    web.ports =
-        ports.iter().map(|port| PublishedPort { protocol: Protocol::Tcp, host_port: *port, target: 80 }).collect();
+    web.ports = ports
+        .iter()
+        .map(|port| PublishedPort {
+            protocol: Protocol::Tcp,
+            host_port: *port,
+            target: 80,
+            binding: Default::default(),
+        })
+        .collect();
     let mut spec = spec(name, [("web", web)]);
     spec.routes = routes.to_vec();
     spec

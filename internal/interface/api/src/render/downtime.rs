@@ -59,7 +59,12 @@ mod tests {
     fn announced(change: fn(&mut ServiceSpec)) -> String {
         let spec = |image| {
             let mut web = service(image, 1);
-            web.ports.push(PublishedPort { protocol: Protocol::Tcp, host_port: 80, target: 80 });
+            web.ports.push(PublishedPort {
+                protocol: Protocol::Tcp,
+                host_port: 80,
+                target: 80,
+                binding: Default::default(),
+            });
             let (source, target) = ("uploads".parse().unwrap(), "/uploads".into());
             web.container.mounts.push(Mount::Volume { source, target, read_only: false, nocopy: false, subpath: None });
             change(&mut web);

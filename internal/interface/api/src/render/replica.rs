@@ -138,7 +138,10 @@ fn port(port: &PublishedPort) -> String {
         Protocol::Tcp => "",
         Protocol::Udp => "/udp",
     };
-    format!("{}->{}{protocol}", port.host_port, port.target)
+    let (first, suffix) = (port.host_port, port.binding.range_suffix());
+    let bound = port.binding.addresses.iter().map(|address| std::net::SocketAddr::new(*address, first).to_string());
+    let host = if port.binding.addresses.is_empty() { first.to_string() } else { Vec::from_iter(bound).join("+") };
+    format!("{host}{suffix}->{}{suffix}{protocol}", port.target)
 }
 
 /// Renders a replica that is no longer desired, and whose container is being stopped.

@@ -25,7 +25,7 @@ pub struct ServiceOverride {
     /// Whether a replica must never run twice at the same time.
     pub exclusive: bool,
     /// Whether replicas see the client IP address on published ports.
-    pub keep_client_address: bool,
+    pub keep_client_address: Option<bool>,
     /// Whether replicas are rescheduled when their node fails.
     pub reschedule: Reschedule,
     /// How containers are updated when a secret changes.
@@ -80,7 +80,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     let mut exclusive = false;
     let mut reschedule = Reschedule::Auto;
     let mut has_name = false;
-    let mut keep_client_address = false;
+    let mut keep_client_address = None;
     let mut autoscale = None;
     let mut on_secret_change = OnSecretChange::default();
     let mut pre_backup = None;
@@ -98,7 +98,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
             "placement" => mode = read::word(report, &value, &["spread", "pack", "hosts", "global"]),
             "hosts" => hosts = Some(self::hosts(report, &value)),
             "networks" => networks = network_list(report, &value),
-            "keep_client_address" => keep_client_address = read::boolean(report, &value).unwrap_or_default(),
+            "keep_client_address" => keep_client_address = read::boolean(report, &value),
             "on_secret_change" => on_secret_change = secret_change(report, &value),
             "pre_backup" => {
                 pre_backup = read::command(report, &value)

@@ -132,9 +132,13 @@ fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOv
     let mut owners: BTreeMap<(Protocol, u16), &ServiceName> = BTreeMap::new();
     for (name, entry) in services {
         report.set_service(Some(name.as_str()));
-        for port in &entry.draft.ports {
+        // A wide range leaves out the ports that have another use.
+        for port in entry.draft.ports.iter().filter(|port| port.binding.last_port.is_none()) {
             let label = format!("{}/{}", port.host, port.protocol.as_str());
-            if is_ingress_port(port.protocol, port.host) {
+            if is_ingress_port(port.protocol, port.host) && !port.binding.addresses.is_empty() {
+                let message = "on this address, the service receives all traffic for this port, even that of routes";
+                report.note("ports.ingress_address", &port.position, message);
+            } else if is_ingress_port(port.protocol, port.host) {
                 let message = "host ports 80 and 443 are shared with the ingress; the service receives the traffic \
                                for every domain that has no route";
                 report.note("ports.ingress", &port.position, message);

@@ -1,14 +1,20 @@
 //! Parses `ports` and `expose`.
 //!
-//! A published port opens a listener on every node. An entry without a host port, or with a specific host IP, publishes
-//! nothing: its container port is only exposed, and the user gets a note or a warning.
+//! An entry without a host port publishes nothing: its container port is only exposed, and the user gets a note. Except
+//! in the `compose-up` mode, the same goes for an entry with a specific host IP.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use jaco_types::{MAX_EXPOSED_PORTS, Protocol};
+use jaco_types::{MAX_EXPOSED_PORTS, PortBinding, Protocol};
 
 use crate::reading::report::{Field, FieldPosition, Report, shorten};
 use crate::reading::{keys, read};
+
+/// A longer range becomes one kernel rule instead of a listener for each port.
+const MAX_LISTENED_RANGE: usize = 256;
+/// A wide range must not cover the ports of the host's own services, such as SSH.
+const MIN_WIDE_RANGE_PORT: u16 = 1024;
 
 /// A published port of a service.
 #[derive(Debug, Clone)]
@@ -19,6 +25,8 @@ pub(crate) struct Port {
     pub(crate) host: u16,
     /// The container port.
     pub(crate) target: u16,
+    /// Its forwarding is set by [`super::bindings`].
+    pub(crate) binding: PortBinding,
     /// The position of the entry.
     pub(crate) position: FieldPosition,
 }
@@ -95,7 +103,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, expose: &mut Expo
 }
 
 fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: &mut Vec<Port>, expose: &mut Exposed) {
-    let has_host_ip = !matches!(entry.address.as_str(), "" | "0.0.0.0" | "::");
+    let address = entry.address.parse().ok().filter(|address: &IpAddr| !address.is_unspecified());
     let Some(host) = &entry.host else {
         report.note(
             "ports.container_only",
@@ -105,16 +113,12 @@ fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: 
         );
         return only_expose(expose, entry);
     };
-    if has_host_ip {
-        report.warn(
-            "ports.host_ip",
-            item,
-            format!(
-                "a port bound to a specific host IP ({}) is not published in a cluster; add a route to jaco.yaml, or \
-                 omit the address to publish the port on every node",
-                entry.address
-            ),
+    if address.is_some() && !report.is_compose_up {
+        let text = format!(
+            "a port bound to a specific host IP ({}) is not published; set `reading: compose-up` to open it there",
+            entry.address
         );
+        report.warn("ports.host_ip", item, text);
         return only_expose(expose, entry);
     }
     let is_host_range = host.len() > 1 && entry.target.len() == 1;
@@ -137,13 +141,29 @@ fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: 
         );
         return;
     }
-    if !report.reserve_ports(item, host_count) {
+    let is_wide = report.is_compose_up
+        && host_count > MAX_LISTENED_RANGE
+        && *host == entry.target
+        && *host.start() >= MIN_WIDE_RANGE_PORT
+        && address.is_none_or(|address| address.is_ipv4() && !address.is_loopback());
+    let count = if is_wide { 1 } else { host_count };
+    if !report.reserve_ports(item, count) {
         return;
     }
-    for (host, target) in host.clone().zip(entry.target.clone()) {
-        let is_duplicate = |p: &Port| p.protocol == entry.protocol && p.host == host && p.target == target;
-        if !ports.iter().any(is_duplicate) {
-            ports.push(Port { protocol: entry.protocol, host, target, position: item.position() });
+    let (addresses, last_port) = (Vec::from_iter(address), is_wide.then_some(*host.end()));
+    let binding = PortBinding { addresses, last_port, ..PortBinding::default() };
+    for (host, target) in host.clone().zip(entry.target.clone()).take(count) {
+        let is_same = |p: &&mut Port| {
+            (p.protocol, p.host, p.target, p.binding.last_port) == (entry.protocol, host, target, last_port)
+        };
+        match (ports.iter_mut().find(is_same).map(|same| &mut same.binding.addresses), address) {
+            (Some(addresses), None) => addresses.clear(),
+            (Some(addresses), Some(address)) if addresses.is_empty() || addresses.contains(&address) => {}
+            (Some(addresses), Some(address)) => addresses.push(address),
+            (None, _) => {
+                let (binding, position) = (binding.clone(), item.position());
+                ports.push(Port { protocol: entry.protocol, host, target, binding, position });
+            }
         }
     }
 }

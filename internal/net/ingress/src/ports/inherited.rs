@@ -17,8 +17,8 @@ use crate::listen;
 /// The methods are called on the thread that serves all ports, in the order in which ports open and close. They must
 /// return quickly.
 pub trait PortKeeper: std::fmt::Debug + Send + Sync {
-    /// Keeps the socket of a newly opened port. Also called for inherited sockets, which the keeper may already have.
-    fn keep(&self, protocol: Protocol, port: u16, socket: BorrowedFd<'_>);
+    /// Keeps the sockets of a newly opened port. Also called for inherited sockets, which the keeper may already have.
+    fn keep(&self, protocol: Protocol, port: u16, sockets: &[BorrowedFd<'_>]);
 
     /// Drops the socket of a permanently closed port. Not called when the ingress shuts down. The port remains in use
     /// until the duplicate is closed.
@@ -30,7 +30,7 @@ pub trait PortKeeper: std::fmt::Debug + Send + Sync {
 pub(crate) struct NoKeeper;
 
 impl PortKeeper for NoKeeper {
-    fn keep(&self, _protocol: Protocol, _port: u16, _socket: BorrowedFd<'_>) {}
+    fn keep(&self, _protocol: Protocol, _port: u16, _sockets: &[BorrowedFd<'_>]) {}
 
     fn forget(&self, _protocol: Protocol, _port: u16) {}
 }
@@ -57,8 +57,8 @@ impl PortSocket {
     fn bind(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
         let address = SocketAddr::new(address, key.1);
         match key.0 {
-            Protocol::Tcp => listen::bind_tcp(address, false).map(PortSocket::Tcp),
-            Protocol::Udp => listen::bind_udp(address).map(PortSocket::Udp),
+            Protocol::Tcp => Ok(PortSocket::Tcp(listen::bind_port(address, true)?.into())),
+            Protocol::Udp => Ok(PortSocket::Udp(listen::bind_port(address, false)?.into())),
         }
     }
 
@@ -107,12 +107,12 @@ pub(super) fn stop_listening(listener: &impl AsFd) {
 
 /// Inherited sockets whose ports have not appeared in the routing table yet.
 #[derive(Debug, Default)]
-pub(super) struct Unclaimed(BTreeMap<PortKey, PortSocket>);
+pub(super) struct Unclaimed(BTreeMap<PortKey, Vec<PortSocket>>);
 
 impl Unclaimed {
     /// Adopts the inherited sockets. Unusable ones are closed immediately, both here and in the keeper, so that their
     /// ports can be bound again.
-    pub(super) fn new(inherited: Vec<PortSocket>, address: IpAddr, keeper: &dyn PortKeeper) -> Unclaimed {
+    pub(super) fn new(inherited: Vec<PortSocket>, keeper: &dyn PortKeeper) -> Unclaimed {
         let mut unclaimed = Unclaimed::default();
         for socket in inherited {
             let bound = match socket.local_addr() {
@@ -123,8 +123,8 @@ impl Unclaimed {
                 }
             };
             let key = (socket.protocol(), bound.port());
-            if bound.ip() == address && matches!(socket.prepare(), Ok(true)) {
-                unclaimed.0.insert(key, socket);
+            if matches!(socket.prepare(), Ok(true)) {
+                unclaimed.0.entry(key).or_default().push(socket);
             } else {
                 tracing::info!(protocol = key.0.as_str(), address = %bound, "closing an inherited socket that cannot be used");
                 socket.close();
@@ -134,20 +134,33 @@ impl Unclaimed {
         unclaimed
     }
 
-    /// Removes and returns the inherited socket for a port that is to be published.
-    pub(super) fn take(&mut self, key: PortKey) -> Option<PortSocket> {
-        self.0.remove(&key)
+    /// Removes and returns the inherited sockets for a port that is to be published. Closes them instead if they are on
+    /// other addresses.
+    pub(super) fn take(
+        &mut self,
+        key: PortKey,
+        addresses: &[IpAddr],
+        keeper: &dyn PortKeeper,
+    ) -> Option<Vec<PortSocket>> {
+        let sockets = self.0.remove(&key)?;
+        let is_wanted = |socket: &PortSocket| socket.local_addr().is_ok_and(|bound| addresses.contains(&bound.ip()));
+        if sockets.len() == addresses.len() && sockets.iter().all(is_wanted) {
+            return Some(sockets);
+        }
+        sockets.into_iter().for_each(PortSocket::close);
+        keeper.forget(key.0, key.1);
+        None
     }
 
     /// Closes the remaining sockets permanently.
     pub(super) fn close(&mut self, keeper: &dyn PortKeeper) {
-        for (key, socket) in std::mem::take(&mut self.0) {
+        for (key, sockets) in std::mem::take(&mut self.0) {
             tracing::info!(
                 protocol = key.0.as_str(),
                 port = key.1,
                 "closing an inherited port that is no longer published"
             );
-            socket.close();
+            sockets.into_iter().for_each(PortSocket::close);
             keeper.forget(key.0, key.1);
         }
     }

@@ -38,6 +38,8 @@ pub(crate) struct LiveTable {
     /// The responses to pending HTTP-01 challenges, by token.
     pub(crate) challenges: HashMap<String, Bytes>,
     pub(crate) ports: BTreeMap<(Protocol, u16), Arc<UpstreamSet>>,
+    /// The addresses of the ports that do not listen on all.
+    pub(crate) port_addresses: BTreeMap<(Protocol, u16), Vec<std::net::IpAddr>>,
 }
 
 /// Where a TLS connection is terminated.
@@ -117,6 +119,9 @@ impl Registry {
             live.dashboard = Some(domain.clone());
         }
         for port in &table.ports {
+            if !port.addresses.is_empty() {
+                live.port_addresses.insert((port.protocol, port.host_port), port.addresses.clone());
+            }
             let fallback =
                 || RouteRule { domain: format!(":{}", port.host_port), backend: port.backend, ..RouteRule::default() };
             match (port.protocol, port.host_port) {

@@ -126,5 +126,5 @@ fn append(table: &mut Table, section: &Section) {
         auth_backend: rule.auth_backend.map(|backend| offset + backend),
         ..rule.clone()
     }));
-    table.ports.extend(section.ports.iter().map(|rule| PortRule { backend: offset + rule.backend, ..*rule }));
+    table.ports.extend(section.ports.iter().map(|rule| PortRule { backend: offset + rule.backend, ..rule.clone() }));
 }

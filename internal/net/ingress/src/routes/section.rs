@@ -18,10 +18,9 @@ mod tests;
 /// The label with which a service requests HTTP/2 without TLS.
 pub const H2C_LABEL: &str = "jaco.io/h2c";
 
-/// The labels with which a service selects a protocol. The first matching label wins. The value is `"true"`, or a list
-/// of container ports such as `"443,8443"`.
+/// The labels with which a service selects a protocol. The first matching label wins.
 const PROTOCOL_LABELS: [(&str, UpstreamProtocol); 3] = [
-    ("jaco.io/proxy-protocol", UpstreamProtocol::ProxyV2),
+    (jaco_types::PROXY_PROTOCOL_LABEL, UpstreamProtocol::ProxyV2),
     ("jaco.io/https", UpstreamProtocol::Https),
     (H2C_LABEL, UpstreamProtocol::H2c),
 ];
@@ -168,6 +167,9 @@ pub(super) fn section<'a>(
         });
     }
     for port in &routes_and_ports.ports {
+        // The listeners of the ingress are on all addresses.
+        let is_possible = |own: &Vec<_>| own.is_empty() || !jaco_types::is_ingress_port(port.protocol, port.host_port);
+        let Some(addresses) = port.binding.listen_addresses().filter(is_possible) else { continue };
         let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
@@ -176,7 +178,7 @@ pub(super) fn section<'a>(
             Some((name, matching.target))
         });
         let backend = backend(&mut section, recipients);
-        section.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
+        section.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, addresses, backend });
     }
     section
 }
@@ -332,9 +334,7 @@ fn is_https_only(view: &View, route: &Route) -> bool {
 
 /// Returns the protocol for a container port, or `None` if the revision is not stored or lacks the service.
 fn protocol_of(revision: Option<&DeploymentSpec>, service: &ServiceName, port: u16) -> Option<UpstreamProtocol> {
-    let labels = &revision?.services.get(service)?.container.labels;
-    let includes_port =
-        |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));
-    let requested = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(includes_port));
+    let container = &revision?.services.get(service)?.container;
+    let requested = PROTOCOL_LABELS.iter().find(|(label, _)| container.label_selects_port(label, port));
     Some(requested.map_or(UpstreamProtocol::Http1, |(_, protocol)| *protocol))
 }

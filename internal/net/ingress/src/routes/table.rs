@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use jaco_types::{DeploymentName, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -95,6 +95,9 @@ pub struct PortRule {
     pub protocol: Protocol,
     /// Port to listen on.
     pub host_port: u16,
+    /// The addresses to listen on, or none for all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
     /// Index into [`Table::backends`].
     pub backend: usize,
 }

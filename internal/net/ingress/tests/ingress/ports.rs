@@ -316,3 +316,24 @@ async fn udp_response_comes_from_the_destination_address() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_port_listens_only_on_its_addresses_and_follows_a_change() {
+    let mut replicas = JoinSet::new();
+    let replica = counting(&mut replicas).await;
+    let (ingress, port) = (Ingress::start(Options { http: Vec::new(), ..options() }).unwrap(), free_port());
+    let open_on = async || {
+        let mut open = Vec::new();
+        for host in 1..=3 {
+            open.extend(TcpStream::connect((format!("127.0.0.{host}"), port)).await.map(|_| host));
+        }
+        open
+    };
+    let mut table = port_table(Protocol::Tcp, port, &[replica]);
+    // The host does not have the last address.
+    for (addresses, expected) in [("127.0.0.2 127.0.0.3 192.0.2.77", &[2, 3][..]), ("127.0.0.3", &[3]), ("", &[1])] {
+        table.ports[0].addresses = addresses.split_whitespace().map(|address| address.parse().unwrap()).collect();
+        ingress.apply(&table);
+        jaco_testkit::eventually(addresses, async || open_on().await == expected).await;
+    }
+}

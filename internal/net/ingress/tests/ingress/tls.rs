@@ -217,7 +217,7 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
     let mut table = ca.table(&replica, &["a.example"]);
     for (position, host_port, address) in [(1, 80, service_http), (2, 443, service_https)] {
         table.backends.push(jaco_ingress::Backend { protocol: UpstreamProtocol::ProxyV2, ..backend(&[address]) });
-        table.ports.push(PortRule { protocol: Protocol::Tcp, host_port, backend: position });
+        table.ports.push(PortRule { protocol: Protocol::Tcp, host_port, backend: position, addresses: Vec::new() });
     }
     table.routes.push(RouteRule {
         domain: "own.example".into(),

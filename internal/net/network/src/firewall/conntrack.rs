@@ -11,7 +11,7 @@ use jaco_types::Protocol;
 
 use super::encode::HEADER;
 use super::expressions::protocol_number;
-use super::table::Policy;
+use super::table::{KernelPort, Policy};
 use crate::netlink::{Attribute, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested};
 
 /// Requests and attributes from `linux/netfilter/nfnetlink_conntrack.h`.
@@ -70,7 +70,16 @@ pub(super) fn count(socket: &Socket) -> Option<u32> {
 
 /// Returns whether the kernel forwards an open TCP connection from this address to another one.
 pub(crate) fn has_forwarded_connections(address: Ipv4Addr) -> io::Result<bool> {
-    let is_forwarded = |flow: Flow| address == *flow.original_dst.ip() && address != *flow.translated_dst.ip();
+    has_translated_connections(|flow| address == *flow.original_dst.ip())
+}
+
+/// Returns whether the kernel forwards an open TCP connection to one of these containers.
+pub(crate) fn has_connections_to(containers: &[Ipv4Addr]) -> io::Result<bool> {
+    has_translated_connections(|flow| containers.contains(flow.translated_dst.ip()))
+}
+
+fn has_translated_connections(matches: impl Fn(&Flow) -> bool) -> io::Result<bool> {
+    let is_forwarded = |flow: Flow| flow.original_dst.ip() != flow.translated_dst.ip() && matches(&flow);
     let is_open = |[state]: [u8; 1]| OPEN_TCP_STATES.contains(&state);
     let flows = Socket::netfilter()?.call(&request(GET, DUMP, Vec::new()))?;
     Ok(flows.iter().map(|body| Received(body).after(HEADER)).any(|flow| {
@@ -123,20 +132,30 @@ fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
     let Flow { original_dst, translated_dst } = flow;
     let is_translated = original_dst.ip() != translated_dst.ip();
     let is_to_container = policy.cluster_ranges.iter().any(|range| range.contains(translated_dst.ip()));
-    let mut ports =
-        policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, original_dst.port()));
-    let is_still_served = ports.any(|port| port.targets.contains(translated_dst));
+    let serves = |port: &KernelPort| {
+        let is_range = port.ports.len() > 1;
+        let is_target =
+            |target: &SocketAddrV4| target == translated_dst || (is_range && target.ip() == translated_dst.ip());
+        port.protocol == Protocol::Udp
+            && port.ports.contains(&original_dst.port())
+            && port.targets.iter().any(is_target)
+    };
+    let is_still_served = policy.ports.iter().any(serves);
     is_translated && is_to_container && !is_still_served
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::firewall::KernelPort;
 
     #[test]
     fn udp_flow_is_stale_only_if_its_replica_no_longer_serves_the_port() {
-        let port = KernelPort { protocol: Protocol::Udp, port: 9000, targets: vec!["10.244.0.2:80".parse().unwrap()] };
+        let port = KernelPort {
+            protocol: Protocol::Udp,
+            address: None,
+            ports: 9000..=9000,
+            targets: vec!["10.244.0.2:80".parse().unwrap()],
+        };
         let policy =
             Policy { cluster_ranges: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
         for (original_dst, translated_dst, is_stale) in [

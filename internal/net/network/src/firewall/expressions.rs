@@ -84,6 +84,8 @@ pub(super) enum Match {
     Ipv6,
     /// `meta nfproto ipv4 tcp dport 53`
     ToPort(Protocol, u16),
+    /// The first and the last port of a range.
+    ToPorts(Protocol, u16, u16),
     /// `meta l4proto tcp`
     Tcp,
     /// `tcp flags & syn == 0`, after [`Match::Tcp`]
@@ -124,6 +126,7 @@ pub(super) enum Action {
     DnatToAddress(Ipv4Addr),
     /// `dnat to :653`
     DnatToPort(u16),
+    Snat(Ipv4Addr),
     /// `snat to ip saddr`. A connection's first NAT rule wins, even if it changes nothing.
     KeepSource,
     Masquerade,
@@ -177,6 +180,13 @@ impl Match {
                 equals([protocol_number(protocol)]),
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
                 equals(port.to_be_bytes()),
+            ]),
+            Match::ToPorts(protocol, first, last) => ipv4_only(&[
+                meta(libc::NFT_META_L4PROTO, FIRST),
+                equals([protocol_number(protocol)]),
+                payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
+                compare(libc::NFT_CMP_GTE, first.to_be_bytes()),
+                compare(libc::NFT_CMP_LTE, last.to_be_bytes()),
             ]),
             Match::Tcp => vec![meta(libc::NFT_META_L4PROTO, FIRST), equals([protocol_number(Protocol::Tcp)])],
             Match::WithoutSyn => tcp_flags(SYN, 0),
@@ -242,6 +252,9 @@ impl Action {
             }
             Action::DnatToPort(port) => {
                 vec![constant(SECOND, port.to_be_bytes()), nat(libc::NFT_NAT_DNAT, &[port_register])]
+            }
+            Action::Snat(source) => {
+                vec![constant(FIRST, source.octets()), nat(libc::NFT_NAT_SNAT, &[address_register])]
             }
             Action::KeepSource => vec![Address::Source.load(FIRST), nat(libc::NFT_NAT_SNAT, &[address_register])],
             Action::Masquerade => vec![expression("masq", [])],

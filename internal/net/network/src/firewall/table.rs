@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
 
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, rule};
 
-use super::expressions::Action::{Accept, Count, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade, ResetTcp};
+use super::expressions::Action::{
+    Accept, Count, Dnat, DnatToAddress, DnatToPort, Drop, Jump, KeepSource, Masquerade, ResetTcp, Snat,
+};
 use super::expressions::Address::{Destination, Source};
 use super::expressions::Interface::{AnyBridge, AnyJaco, Loopback, Mesh, Sandboxes};
 use super::expressions::Match::*;
@@ -33,7 +36,7 @@ pub(super) const COUNTING_CHAINS: [([&str; 2], i32); 2] =
 
 /// Tailscale's UDP port, which is blocked inside the mesh. Tailscale advertises the addresses of all interfaces as
 /// endpoints, so if the mesh runs over Tailscale, each tunnel would be routed through the other.
-const TAILSCALE_PORT: u16 = 41641;
+pub(crate) const TAILSCALE_PORT: u16 = 41641;
 
 /// The inputs from which the table is built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,6 +52,9 @@ pub struct Policy {
     pub bridges: BTreeMap<String, Bridge>,
     /// Published ports that the kernel forwards to replicas on this node.
     pub ports: Vec<KernelPort>,
+    /// The gateways of the networks with published ports, each with the source address that replaces it. Otherwise, the
+    /// clients of the proxy would appear to come from the container's own network.
+    pub masked_gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// What sandboxes may reach.
     pub sandboxes: SandboxPolicy,
     /// Whether connections from the mesh that have no conntrack entry are reset. This is set only shortly after a boot,
@@ -68,14 +74,16 @@ pub struct Bridge {
     pub remote_subnets: BTreeSet<Ipv4Addr>,
 }
 
-/// A published port of a service with `keep_client_address`.
+/// A published port, or a range of them, that the kernel forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KernelPort {
     /// The transport protocol.
     pub protocol: Protocol,
-    /// The port on the node.
-    pub port: u16,
-    /// The replicas on this node.
+    /// The node's address, or `None` for all.
+    pub address: Option<Ipv4Addr>,
+    /// The ports on the node.
+    pub ports: RangeInclusive<u16>,
+    /// The replicas on this node. With several ports, each keeps its number.
     pub targets: Vec<SocketAddrV4>,
 }
 
@@ -151,7 +159,7 @@ impl Policy {
             Chain { name: "from_sandbox", hook: None, rules: self.sandboxes.forward() },
             base("dstnat", "nat", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST, self.destination_nat()),
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
-            base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, source_nat()),
+            base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, self.source_nat()),
         ];
         for ([mesh_chain, query_chain], priority) in COUNTING_CHAINS {
             let count = |matches: &[_]| rule(matches, Count, "shows whether another firewall drops it");
@@ -182,10 +190,8 @@ impl Policy {
 
     /// Returns the set elements to remove and add, or `None` if the two policies' tables also differ in other ways.
     pub(super) fn changed_elements(&self, previous: &Policy) -> Option<ElementChanges> {
-        let Policy { cluster_ranges, mesh, dns_port, ports, sandboxes, resets_untracked, bridges: _ } = previous;
-        let current =
-            (&self.cluster_ranges, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes, &self.resets_untracked);
-        if (cluster_ranges, mesh, dns_port, ports, sandboxes, resets_untracked) != current {
+        let without_bridges = |policy: &Policy| Policy { bridges: BTreeMap::new(), ..policy.clone() };
+        if without_bridges(self) != without_bridges(previous) {
             return None;
         }
         let only_in = |a: &Policy, b: &Policy| {
@@ -248,6 +254,22 @@ impl Policy {
         rules
     }
 
+    fn source_nat(&self) -> Vec<Rule> {
+        let mask = |(gateway, source): (&Ipv4Addr, &Ipv4Addr)| {
+            rule(&[Is(Out, AnyBridge), InRange(Source, (*gateway).into())], Snat(*source), "the proxy is no neighbor")
+        };
+        let mut rules = vec![
+            rule(&[Is(Out, Mesh), InSet(Source, CLUSTER_RANGES)], KeepSource, "keeps the engine from masquerading"),
+            rule(
+                &[IsNot(Out, AnyJaco), IsNot(Out, Loopback), InSet(Source, CLUSTER_RANGES)],
+                Masquerade,
+                "the way out",
+            ),
+        ];
+        rules.extend(self.masked_gateways.iter().map(mask));
+        rules
+    }
+
     fn destination_nat(&self) -> Vec<Rule> {
         let to_resolver = |protocol| {
             let to_gateway = [Is(In, AnyBridge), ToPort(protocol, 53), InSet(Destination, CLUSTER_RANGES), ToThisHost];
@@ -289,20 +311,18 @@ fn forward() -> Vec<Rule> {
     ]
 }
 
-fn source_nat() -> Vec<Rule> {
-    vec![
-        rule(&[Is(Out, Mesh), InSet(Source, CLUSTER_RANGES)], KeepSource, "keeps the engine from masquerading"),
-        rule(&[IsNot(Out, AnyJaco), IsNot(Out, Loopback), InSet(Source, CLUSTER_RANGES)], Masquerade, "the way out"),
-    ]
-}
-
 /// Returns the DNAT rules for a port. Each rule takes its share of the connections that the preceding rules did not
 /// match.
 fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
     port.targets.iter().enumerate().map(|(position, target)| {
         let remaining = i32::try_from(port.targets.len() - position).unwrap_or(1);
-        let matches = [ToPort(port.protocol, port.port)].into_iter().chain((remaining > 1).then_some(OneIn(remaining)));
-        Rule { matches: matches.collect(), action: Dnat(*target), comment: "keep_client_address" }
+        let (ports, action) = match port.ports.clone().into_inner() {
+            (first, last) if first == last => (ToPort(port.protocol, first), Dnat(*target)),
+            (first, last) => (ToPorts(port.protocol, first, last), DnatToAddress(*target.ip())),
+        };
+        let address = port.address.map(|address| ToAddress(address.into()));
+        let matches = [ports].into_iter().chain(address).chain((remaining > 1).then_some(OneIn(remaining)));
+        Rule { matches: matches.collect(), action, comment: "keep_client_address" }
     })
 }
 

@@ -16,6 +16,7 @@ fn policy(scopes: u32) -> Policy {
             Bridge { comment: format!("shop/n{number}"), internal: number == 0, remote_subnets },
         )
     };
+    let protocol = jaco_types::Protocol::Udp;
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
         resets_untracked: false,
@@ -24,7 +25,11 @@ fn policy(scopes: u32) -> Policy {
         mesh: "10.16.0.0/16".parse().unwrap(),
         dns_port: 653,
         bridges: (0..scopes).map(bridge).collect(),
-        ports: vec![KernelPort { protocol: jaco_types::Protocol::Udp, port: 9000, targets }],
+        ports: vec![
+            KernelPort { protocol, address: None, ports: 9000..=9000, targets: Vec::clone(&targets) },
+            KernelPort { protocol, address: Some([192, 0, 2, 1].into()), ports: 10000..=20000, targets },
+        ],
+        masked_gateways: [([10, 0, 0, 1].into(), [10, 16, 0, 1].into())].into(),
     }
 }
 

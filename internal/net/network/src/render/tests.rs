@@ -1,6 +1,10 @@
 use jaco_testkit::deployment_spec;
 use jaco_types::{NodeState, Protocol, ServiceSpec};
 
+use std::net::SocketAddrV4;
+
+use jaco_types::{Forwarding, PortBinding, PortRoute};
+
 use super::*;
 use crate::testing::{TestCluster, fixed_network, scope, service};
 
@@ -30,7 +34,14 @@ fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
     let cluster = shop(ServiceSpec { keep_client_address: true, ..service(2, "{}") });
     for host_port in 2000..4000 {
         let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
-        cluster.put(PortRoute { protocol: Protocol::Tcp, host_port, deployment, service, target: 80 });
+        cluster.put(PortRoute {
+            protocol: Protocol::Tcp,
+            host_port,
+            deployment,
+            service,
+            target: 80,
+            binding: Default::default(),
+        });
     }
     let ports = cluster
         .world(&LocalState {
@@ -39,7 +50,7 @@ fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
         })
         .policy
         .ports;
-    assert_eq!((ports.len(), ports[0].port), (MAX_PORT_RULES, 2001));
+    assert_eq!((ports.len(), *ports[0].ports.start()), (ports::MAX_PORT_RULES, 2001));
     assert_eq!(ports[0].targets, [SocketAddrV4::new(cluster.address("shop-web-0"), 80)]);
 }
 
@@ -209,4 +220,34 @@ fn holes_are_cut_out_of_a_range_exactly() {
     assert_eq!(cut(&["10.0.4.0/24"]), "[10.0.0.0/22]");
     assert_eq!(cut(&["10.0.1.0/25", "10.0.3.0/24"]), "[10.0.0.0/24, 10.0.1.128/25, 10.0.2.0/24]");
     assert_eq!(cut(&["10.0.0.0/23", "10.0.2.0/23"]), "[]");
+}
+
+#[test]
+fn direct_ports_are_forwarded_on_their_addresses_and_leave_routes_and_other_ports_alone() {
+    let cluster = shop(service(1, "{}"));
+    let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
+    for (host_port, addresses, last_port, forwarding) in [
+        (80, "", None, Forwarding::Direct),
+        (2000, "127.0.0.1 192.0.2.1 2001:db8::1", None, Forwarding::Direct),
+        (10000, "", Some(20000), Forwarding::DirectOnly),
+        (10001, "", None, Forwarding::Proxy),
+        (20000, "", None, Forwarding::Proxy),
+    ] {
+        let addresses = addresses.split_whitespace().map(|address| address.parse().unwrap()).collect();
+        let (deployment, service) = (deployment.clone(), service.clone());
+        let binding = PortBinding { addresses, last_port, forwarding };
+        cluster.put(PortRoute { protocol: Protocol::Tcp, host_port, deployment, service, target: 81, binding });
+    }
+    let forwarded = || {
+        let ports = cluster.world(&LocalState::default()).policy.ports.into_iter();
+        Vec::from_iter(ports.map(|port| format!("{:?} {:?} {}", port.address, port.ports, port.targets[0].port())))
+    };
+    let (ranges, bound) = (["None 10000..=10000 10000", "None 10002..=19999 10002"], "Some(192.0.2.1) 2000..=2000 81");
+    assert_eq!(forwarded(), [ranges[0], ranges[1], "None 80..=80 81", bound]);
+
+    let (domain, tls, options) =
+        (jaco_types::Domain::new("shop.test").unwrap(), Default::default(), Default::default());
+    let path = String::new();
+    cluster.put(jaco_types::Route { domain, path, deployment, service, port: 80, tls, strip_path: false, options });
+    assert_eq!(forwarded(), [ranges[0], ranges[1], bound]);
 }

@@ -241,7 +241,8 @@ fn an_aborted_or_paused_rollout_fails_its_revision() {
 
 #[test]
 fn nodes_get_time_to_check_ports_and_paths_but_clock_skew_does_not_extend_it() {
-    let ports = vec![PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target: 80 }];
+    let ports =
+        vec![PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target: 80, binding: Default::default() }];
     let mut shop = Shop::new(ServiceSpec { ports, ..service("web:1", 1) });
     shop.replica(0, |_| {});
     assert_eq!([1_999, 2_000].map(|ms| shop.after(ms).state()), [State::Waiting, State::Reached]);

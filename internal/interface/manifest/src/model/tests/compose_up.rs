@@ -78,3 +78,27 @@ fn other_spellings_of_supported_settings_are_accepted() {
         assert!(json.contains(expected), "{keys}: {json}");
     }
 }
+
+#[test]
+fn each_port_gets_its_addresses_and_forwarding() {
+    let proxied = "services: [{name: web, keep_client_address: false}]";
+    for (jaco, keys, expected) in [
+        ("", "ports: ['8080:80', '443:443']", "443 [] Direct, 8080 [] Direct, note:ports.ingress"),
+        (proxied, "ports: ['8080:80', '25:25']", "25 [] Proxy, 8080 [] Proxy"),
+        ("", "ports: ['25:2525', '2525:587', '25:25/udp']", "25 [] DirectOnly, 2525 [] DirectOnly, 25 [] Direct"),
+        ("", "ports: ['25:25', '587:587']\nlabels: {jaco.io/proxy-protocol: '25'}", "25 [] Proxy, 587 [] DirectOnly"),
+        ("", "ports: ['127.0.0.1:8080:80', '[::1]:8080:80']", "8080 [127.0.0.1, ::1] Proxy"),
+        ("", "ports: ['127.0.0.1:8080:80', '8080:80', '192.0.2.1:8080:80']", "8080 [] Direct"),
+        ("", "ports: ['127.0.0.1:8080:81', '8080:80']", "8080 [] Direct, warning:ports.host_ip"),
+        ("", "ports: ['127.0.0.1:80:80']", "warning:ports.host_ip"),
+        ("", "ports: ['192.0.2.1:80:80']", "80 [192.0.2.1] DirectOnly, note:ports.ingress_address"),
+        (proxied, "ports: ['10000-20000:10000-20000/udp']", "10000-20000 [] DirectOnly"),
+    ] {
+        let (spec, tags) = up_with(jaco, &with_web(keys));
+        let ports = spec.services["web"].ports.iter().map(|port| {
+            let (suffix, binding) = (port.binding.range_suffix(), &port.binding);
+            format!("{}{suffix} {:?} {:?}", port.host_port, binding.addresses, binding.forwarding)
+        });
+        assert_eq!(Vec::from_iter(ports.chain(tags)).join(", "), expected, "{keys}");
+    }
+}

@@ -21,7 +21,14 @@ fn deploy(transaction: &mut Transaction, name: &str, host_port: u16) {
     route.options.forward_auth =
         Some(ForwardAuth { service: service_name("web"), port: 81, path: "/".to_owned(), copy_headers: Vec::new() });
     let (deployment, service) = (deployment_name(name), service_name("web"));
-    transaction.put(route).put(PortRoute { protocol: Protocol::Tcp, host_port, deployment, service, target: 82 });
+    transaction.put(route).put(PortRoute {
+        protocol: Protocol::Tcp,
+        host_port,
+        deployment,
+        service,
+        target: 82,
+        binding: Default::default(),
+    });
 }
 
 /// Adds a managed certificate for one deployment, and a custom certificate for the other.

@@ -194,6 +194,7 @@ fn ports_and_routes_to_one_container_port_share_a_backend() {
         transaction.put(route("/api"));
         for (host_port, target) in [(9000, 8080), (9001, 53)] {
             transaction.put(PortRoute {
+                binding: Default::default(),
                 protocol: Protocol::Tcp,
                 host_port,
                 deployment: deployment_name("shop"),

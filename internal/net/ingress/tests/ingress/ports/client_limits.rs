@@ -118,7 +118,12 @@ async fn spoofed_datagrams_do_not_evict_a_proven_flow() {
     let ingress = ingress(Limits { udp_flows: 8, ..Limits::default() });
     let ports = [free_port(), free_port()];
     let mut table = port_table(Protocol::Udp, ports[0], &[blackhole.local_addr().unwrap()]);
-    table.ports.push(jaco_ingress::PortRule { protocol: Protocol::Udp, host_port: ports[1], backend: 1 });
+    table.ports.push(jaco_ingress::PortRule {
+        protocol: Protocol::Udp,
+        host_port: ports[1],
+        backend: 1,
+        addresses: Vec::new(),
+    });
     table.backends.push(backend(&[responder]));
     ingress.apply(&table);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -174,7 +179,12 @@ async fn udp_flow_without_a_response_expires_early() {
     let ingress = ingress(Limits { udp_unreplied_timeout: SHORT, ..Limits::default() });
     let ports = [free_port(), free_port()];
     let mut table = port_table(Protocol::Udp, ports[0], &[blackhole.local_addr().unwrap()]);
-    table.ports.push(jaco_ingress::PortRule { protocol: Protocol::Udp, host_port: ports[1], backend: 1 });
+    table.ports.push(jaco_ingress::PortRule {
+        protocol: Protocol::Udp,
+        host_port: ports[1],
+        backend: 1,
+        addresses: Vec::new(),
+    });
     table.backends.push(backend(&[responder]));
     ingress.apply(&table);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -20,8 +20,8 @@ struct Kept {
 }
 
 impl PortKeeper for Keeper {
-    fn keep(&self, protocol: Protocol, port: u16, socket: BorrowedFd<'_>) {
-        let socket = socket.try_clone_to_owned().unwrap();
+    fn keep(&self, protocol: Protocol, port: u16, sockets: &[BorrowedFd<'_>]) {
+        let socket = sockets[0].try_clone_to_owned().unwrap();
         self.0.lock().unwrap().sockets.insert((protocol, port), socket);
     }
 
@@ -159,8 +159,8 @@ async fn the_keeper_forgets_a_port_that_leaves_the_table_but_not_at_a_stop() {
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     let mut table = port_table(Protocol::Tcp, leaving, &[replica]);
-    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: staying, backend: 0 });
-    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: leaving, backend: 0 });
+    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: staying, backend: 0, addresses: Vec::new() });
+    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: leaving, backend: 0, addresses: Vec::new() });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
     // A service manager may be slow to close its duplicates. They must not queue connections.
@@ -191,8 +191,8 @@ async fn inherited_port_missing_from_the_cluster_state_is_closed() {
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     let mut table = port_table(Protocol::Tcp, listed, &[replica]);
-    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: unlisted, backend: 0 });
-    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: unlisted, backend: 0 });
+    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: unlisted, backend: 0, addresses: Vec::new() });
+    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: unlisted, backend: 0, addresses: Vec::new() });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
     ingress.stop(TEST_TIMEOUT).await;
@@ -219,7 +219,7 @@ async fn inherited_port_is_served_once_the_cluster_state_lists_it() {
     let keeper = Arc::new(Keeper::default());
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    keeper.keep(Protocol::Tcp, port, std::os::fd::AsFd::as_fd(&listener));
+    keeper.keep(Protocol::Tcp, port, &[std::os::fd::AsFd::as_fd(&listener)]);
     drop(listener);
     let ingress = take_over(&keeper, None);
     let mut waiting = connect(port).await;
@@ -246,10 +246,7 @@ async fn an_inherited_socket_that_cannot_serve_is_replaced() {
         ..options()
     })
     .unwrap();
-    jaco_testkit::eventually("they are forgotten", async || {
-        keeper.forgotten() == ports.map(|port| (Protocol::Tcp, port))
-    })
-    .await;
+    jaco_testkit::eventually("one is forgotten", async || keeper.forgotten() == [(Protocol::Tcp, ports[1])]).await;
     for port in ports {
         ingress.apply(&port_table(Protocol::Tcp, port, &[replica]));
         assert_eq!(greeting(&mut connect(port).await).await, replica.port());

@@ -1,0 +1,98 @@
+//! Derives the NAT rules for published ports. `docs/reference/published-ports.md` describes their effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::ops::RangeInclusive;
+
+use jaco_types::{Forwarding, MeshPeer, Node, PortRoute, ReplicaDesired, ReplicaObserved, Route, is_ingress_port};
+
+use super::Input;
+use crate::firewall::{KernelPort, TAILSCALE_PORT};
+use crate::local::{ipv4, spec_of};
+
+/// There is one rule per port and replica. Any further ports are left to the proxy.
+pub(super) const MAX_PORT_RULES: usize = 1024;
+
+pub(super) fn kernel_ports(input: &Input<'_>) -> Vec<KernelPort> {
+    let mut routes = Vec::from_iter(input.view.list::<PortRoute>().filter(|port| is_direct(input, port)));
+    // The limit must not close a port that the proxy does not serve.
+    routes.sort_by_key(|port| port.binding.forwarding != Forwarding::DirectOnly);
+    let mut ports = Vec::new();
+    for route in routes {
+        let targets = Vec::from_iter(local_addresses(input, route));
+        let bound = route.binding.addresses.iter().copied().filter(|own| !own.is_loopback()).filter_map(ipv4).map(Some);
+        for address in bound.chain(route.binding.addresses.is_empty().then_some(None)).filter(|_| !targets.is_empty()) {
+            ports.extend(free_ranges(input, route).into_iter().map(|ports| {
+                let target_port = if route.binding.last_port.is_some() { *ports.start() } else { route.target };
+                let targets = targets.iter().map(|target| SocketAddrV4::new(*target, target_port)).collect();
+                KernelPort { protocol: route.protocol, address, ports, targets }
+            }));
+        }
+    }
+    let mut rules = 0;
+    let within_limit = |port: &KernelPort| {
+        rules += port.targets.len();
+        rules <= MAX_PORT_RULES
+    };
+    ports.into_iter().take_while(within_limit).collect()
+}
+
+fn is_direct(input: &Input<'_>, port: &PortRoute) -> bool {
+    let view = input.view;
+    // A rule would steal the traffic of another process that uses the port, or that of the routes.
+    let is_taken = input.local.unavailable_ports.contains_key(&(port.protocol, port.host_port));
+    let is_ingress = is_ingress_port(port.protocol, port.host_port);
+    match port.binding.forwarding {
+        Forwarding::Proxy => {
+            let service = view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
+            service.is_some_and(|service| service.keep_client_address) && !is_taken && !is_ingress
+        }
+        Forwarding::Direct if is_ingress => view.count::<Route>() == 0 && view.dashboard_domain().is_none(),
+        Forwarding::Direct | Forwarding::DirectOnly => !is_taken || port.binding.last_port.is_some(),
+    }
+}
+
+/// Returns the addresses of the serving replicas on this node.
+fn local_addresses<'a>(input: &'a Input<'_>, port: &'a PortRoute) -> impl Iterator<Item = Ipv4Addr> {
+    let replicas = input.view.on_node::<ReplicaDesired>(input.node);
+    replicas.filter(|replica| replica.deployment == port.deployment && replica.service == port.service).filter_map(
+        |replica| {
+            let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
+            let (_, endpoints) = observed.serving(replica).filter(|_| observed.node == input.node)?;
+            ipv4(endpoints.first()?.address)
+        },
+    )
+}
+
+/// Returns a route's ports. A wide range leaves out those of the node itself and of other published ports.
+fn free_ranges(input: &Input<'_>, route: &PortRoute) -> Vec<RangeInclusive<u16>> {
+    let range = route.binding.range(route.host_port);
+    if route.binding.last_port.is_none() {
+        return vec![range];
+    }
+    let node = input.view.get::<Node>(&input.node.to_string());
+    let listeners = node.into_iter().flat_map(|node| [&node.grpc_address, &node.cluster_address]);
+    let is_single = |other: &&PortRoute| other.protocol == route.protocol && other.binding.last_port.is_none();
+    let mut used = BTreeSet::from([TAILSCALE_PORT]);
+    used.extend(listeners.filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.port())));
+    used.extend(input.view.on_node::<MeshPeer>(input.node).map(|peer| peer.port));
+    used.extend(input.view.list::<PortRoute>().filter(is_single).map(|other| other.host_port));
+    let (mut ranges, mut first) = (Vec::new(), Some(route.host_port));
+    for port in used.range(range.clone()) {
+        ranges.extend(first.map(|first| first..=port.saturating_sub(1)));
+        first = port.checked_add(1);
+    }
+    ranges.extend(first.map(|first| first..=*range.end()));
+    ranges.retain(|range| !range.is_empty());
+    ranges
+}
+
+/// The rules follow from the desired replicas, so that they exist before the proxy can reach a container.
+pub(super) fn masked_gateways(input: &Input<'_>) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+    let own = input.view.on_node::<MeshPeer>(input.node).next();
+    let source = own.map_or(input.cluster.mesh_cidr.network(), |peer| peer.address);
+    let services = input.view.on_node::<ReplicaDesired>(input.node).filter_map(|replica| spec_of(input.view, replica));
+    let publishing = services.filter(|(spec, service)| spec.is_compose_up && !service.ports.is_empty());
+    let networks = publishing.flat_map(|(spec, service)| spec.networks_of(service));
+    networks.filter_map(|network| Some((input.scopes.get(&network.scope)?.local.gateway(), source))).collect()
+}
