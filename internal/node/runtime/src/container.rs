@@ -198,6 +198,7 @@ fn environment(input: CreateInput<'_>) -> Vec<String> {
 fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
     let mut labels = input.service.container.labels.clone();
     if input.deployment.is_compose_up {
+        proxy_labels::name_service(input.desired, &mut labels);
         proxy_labels::translate(input.deployment, input.service, &mut labels);
     }
     // A container with this label counts as exclusive, so a spec may not set it.

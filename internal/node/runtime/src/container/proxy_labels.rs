@@ -1,13 +1,23 @@
-//! Translates the labels that tell a proxy on the Docker socket through which network to reach a container. They contain
-//! Docker Compose's name for the network, and JACO gives it another one.
+//! The labels from which a proxy on the Docker socket learns a container's service and network.
 
 use std::collections::BTreeMap;
 
-use jaco_types::{DeploymentSpec, JoinedNetwork, ServiceSpec};
+use jaco_types::{DeploymentSpec, JoinedNetwork, ReplicaDesired, ServiceSpec};
+
+use crate::files::host_paths::{COMPOSE_PROJECT, COMPOSE_SERVICE};
 
 const TRAEFIK_NETWORK: &str = "traefik.docker.network";
 const CADDY_NETWORK: &str = "caddy_ingress_network";
 
+/// Adds the two labels by which Traefik recognizes the replicas of one service. Without them, it drops their router.
+///
+/// The project has a prefix, so that `docker compose down` in the project's directory removes no replica.
+pub(super) fn name_service(replica: &ReplicaDesired, labels: &mut BTreeMap<String, String>) {
+    labels.insert(COMPOSE_PROJECT.to_owned(), format!("jaco_{}", replica.deployment));
+    labels.insert(COMPOSE_SERVICE.to_owned(), replica.service.to_string());
+}
+
+/// Replaces Docker Compose's name for a network with JACO's.
 pub(super) fn translate(spec: &DeploymentSpec, service: &ServiceSpec, labels: &mut BTreeMap<String, String>) {
     let networks = spec.networks_of(service);
     for (_, value) in labels.iter_mut().filter(|(key, _)| [TRAEFIK_NETWORK, CADDY_NETWORK].contains(&key.as_str())) {

@@ -19,6 +19,7 @@ use crate::plan::NodeRecords;
 
 /// The label in which Docker Compose stores the project of a container or volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+pub(crate) const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// The interval between polls for Compose projects. `jacod` does not subscribe to the events of their containers.
 const COMPOSE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 

@@ -10,12 +10,11 @@ use jaco_types::{DataOwner, DeploymentName, RegistryCredential, UserError, Volum
 use super::Runtime;
 use crate::engine::{Container, NewVolume, Volume};
 use crate::error::VolumeError;
-use crate::files::host_paths::COMPOSE_PROJECT;
+use crate::files::host_paths::{COMPOSE_PROJECT, COMPOSE_SERVICE};
 use crate::files::layout::Location;
 use crate::files::state_file::{Phase, StateFile};
 
 const VOLUME_LABEL: &str = "com.docker.compose.volume";
-const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// Only containers have this label. Symlinks in its path are not resolved.
 const WORKING_DIR_LABEL: &str = "com.docker.compose.project.working_dir";
 /// Numbering starts at 1.
@@ -146,7 +145,7 @@ impl Runtime {
                 continue;
             };
             for (path, name) in &container.anonymous_volumes {
-                let service = container.label(SERVICE_LABEL).to_owned();
+                let service = container.label(COMPOSE_SERVICE).to_owned();
                 let path = path.clone();
                 uses.entry(name.clone()).or_insert(ComposeUse::Anonymous { service, number, path });
             }
