@@ -30,7 +30,7 @@ pub(crate) const MEASUREMENTS: &[&str] = &["mesh", "resolver", "ports", "propaga
 const JACO: &str = "deployment: bench
 services:
   - {name: web, placement: global}
-  - {name: listener, placement: hosts, hosts: [host1]}
+  - {name: listener, placement: hosts, hosts: [host1], keep_client_address: false}
   - {name: kernel, placement: hosts, hosts: [host1], keep_client_address: true}";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {

@@ -1,0 +1,2 @@
+deployment: lifecycle
+allow_privileged: true
