@@ -163,6 +163,13 @@ impl Candidates {
         {
             texts.compose_yaml = with_mode_marker(&texts.compose_yaml, differs);
         }
+        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.parsing_mode != ParsingMode::ComposeUp)
+            && is_chosen
+            && is_compose_up
+            && active.is_some()
+        {
+            texts.compose_yaml = jaco_manifest::with_leave_marker(&texts.compose_yaml);
+        }
         Choice { manifest, seen: active.as_ref().map(note_keys), populated_paths: populated_paths_of(active.as_ref()) }
     }
 }

@@ -269,6 +269,7 @@ fn only_a_new_deployment_or_an_explicit_choice_gets_compose_up() {
     assert!(is_up(old.apply(&["-p", "new"], &[])));
     assert!(is_up(old.apply(&["--reading", "compose-up"], &[])));
     assert!(is_up(old.apply(&[], &[])));
-    assert!(!is_up(old.apply(&["--reading", "compose"], &[])));
+    let sent = old.apply(&["--reading", "compose"], &[]);
+    assert!(jaco_manifest::chooses_mode("", &sent.compose) && !is_up(sent));
     assert!(!is_up(old.apply(&[], &[])));
 }

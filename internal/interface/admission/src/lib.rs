@@ -100,14 +100,14 @@ impl Admission {
     pub fn authorize(
         view: View,
         requester: Requester,
-        request: v1::ApplyRequest,
+        mut request: v1::ApplyRequest,
         limits: &ManifestLimits,
     ) -> Result<Self, UserError> {
         if request.pull && !view.cluster().is_some_and(ClusterMeta::pins_images) {
             let text = "some nodes do not support --pull; upgrade all nodes first, or use `jaco restart`";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
-        let Resolved { mut spec, mut remarks } = resolve(&request, limits)?;
+        let Resolved { mut spec, mut remarks } = manifest::resolve_in_active_mode(&view, &mut request, limits)?;
         if request.is_preview {
             requester.deployments.check(&requester.identity, spec.name.as_str())?;
             let note =

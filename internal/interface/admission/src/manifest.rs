@@ -52,6 +52,25 @@ pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Re
     Ok(Resolved { spec, remarks: diagnostics.iter().filter_map(remark).collect() })
 }
 
+/// Like [`resolve`], but keeps a deployment in the `compose-up` mode for a client that does not know that mode. Leaving it
+/// by accident would open mail ports through the proxy.
+pub(crate) fn resolve_in_active_mode(
+    view: &jaco_state::View,
+    request: &mut v1::ApplyRequest,
+    limits: &ManifestLimits,
+) -> Result<Resolved, UserError> {
+    let resolved = resolve(request, limits)?;
+    let was_compose_up = view.active_spec(&resolved.spec.name).is_some_and(|active| active.is_compose_up);
+    if !was_compose_up
+        || resolved.spec.is_compose_up
+        || jaco_manifest::chooses_mode(&request.jaco_yaml, &request.compose_yaml)
+    {
+        return Ok(resolved);
+    }
+    request.compose_yaml = jaco_manifest::ParsingMode::ComposeUp.mark(&request.compose_yaml);
+    resolve(request, limits)
+}
+
 fn check_size(name: &str, bytes: usize, limit: usize) -> Result<(), UserError> {
     if bytes <= limit {
         return Ok(());

@@ -25,6 +25,7 @@ mod backup;
 mod builds;
 mod clone_status;
 mod compose_data;
+mod compose_up;
 mod dashboard;
 mod deploy;
 mod exec;

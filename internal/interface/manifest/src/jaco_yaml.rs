@@ -42,6 +42,8 @@ pub struct JacoFile {
     pub environment: Option<(String, Position)>,
     /// Whether the project is read in [`ParsingMode::ComposeUp`].
     pub(crate) is_compose_up: bool,
+    /// Whether `reading` is set.
+    pub(crate) has_reading: bool,
     /// Whether services may be privileged without the label `jaco.io/allow-privileged`.
     pub(crate) allows_privileged: bool,
     /// The contact email address for ACME certificate requests.
@@ -130,6 +132,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "reading" => {
                 let mode = read::variant(&mut report, &value, ParsingMode::ALL, ParsingMode::as_str);
                 file.is_compose_up = mode == Some(ParsingMode::ComposeUp);
+                file.has_reading = true;
             }
             // The client has already applied this key.
             "shell_variables" => _ = on_off(&mut report, &value),

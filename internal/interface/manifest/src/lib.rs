@@ -26,9 +26,10 @@ mod test_cpu_time;
 pub mod yaml;
 
 pub use diagnostic::{Diagnostic, Diagnostics, Severity};
-pub use resolve::{CheckedProject, Resolution, SourceNames, check, resolve, seed_choices};
+pub use resolve::{CheckedProject, Resolution, SourceNames, check, chooses_mode, resolve, seed_choices};
 pub use source::{
     COMPOSE_NAMES, COMPOSE_VARIABLES, Disk, Files, MAX_TEXT_BYTES, MapFiles, PREVIEW_SUFFIX, PROJECT_VARIABLE,
-    ParsingMode, Project, ProjectRequest, ReadError, client_comments, empty_comment, read_project, with_mode_marker,
+    ParsingMode, Project, ProjectRequest, ReadError, client_comments, empty_comment, read_project, with_leave_marker,
+    with_mode_marker,
 };
 pub use yaml::{Entry, MergeTag, Node, Position, Scalar, Value};

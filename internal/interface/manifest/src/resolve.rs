@@ -97,6 +97,12 @@ pub fn seed_choices(jaco_yaml: &str) -> std::collections::BTreeMap<String, crate
     read_jaco("jaco.yaml", jaco_yaml, &mut Diagnostics::default()).unwrap_or_default().seeds
 }
 
+/// Whether the user chose the mode of these documents, with `reading` or with `--reading`.
+pub fn chooses_mode(jaco_yaml: &str, compose_yaml: &str) -> bool {
+    source::has_leave_marker(compose_yaml)
+        || read_jaco("jaco.yaml", jaco_yaml, &mut Diagnostics::default()).is_some_and(|file| file.has_reading)
+}
+
 fn read_jaco(name: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     match load(name, text.as_bytes(), Budget::default()) {
         Ok(node) => jaco_yaml::read(&node, diagnostics),

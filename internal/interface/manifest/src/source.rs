@@ -29,7 +29,8 @@ mod variables;
 mod tests;
 
 pub use files::{Disk, Files, MapFiles, ReadError};
-pub use parsing_mode::{ParsingMode, client_comments, empty_comment, with_mode_marker};
+pub(crate) use parsing_mode::has_leave_marker;
+pub use parsing_mode::{ParsingMode, client_comments, empty_comment, with_leave_marker, with_mode_marker};
 pub(crate) use paths::normalize;
 pub(crate) use paths::rebased;
 pub(crate) use project::read;

@@ -10,6 +10,8 @@ use crate::yaml::{Budget, Node, emit, load};
 /// be redacted for some callers.
 pub(super) const MARKER: &str = "x-jaco-reading";
 const COMPOSE_UP_COMMENT: &str = "# x-jaco-reading: compose-up";
+/// Marks a deliberate change from `compose-up` to another mode. Older clients send another mode without knowing it.
+const LEAVE_COMMENT: &str = "# x-jaco-leave: compose-up";
 
 /// A parsing mode for a project. `docs/reference/environment.md` lists the differences.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,16 +88,27 @@ pub fn with_mode_marker(compose_yaml: &str, modes_differ: bool) -> String {
 impl ParsingMode {
     /// Returns the document with the marker of [`ParsingMode::ComposeUp`] if this is that mode, and otherwise without it.
     /// A file may contain the marker because it was exported from a cluster.
-    pub(super) fn mark(self, compose_yaml: &str) -> String {
-        let lines = compose_yaml.split_inclusive('\n').filter(|line| line.trim_end() != COMPOSE_UP_COMMENT);
-        let text = String::from_iter(lines);
-        match self {
-            // A comment after the last line would add a newline to a block scalar there.
-            ParsingMode::ComposeUp if !text.ends_with('\n') => {
-                format!("{COMPOSE_UP_COMMENT}\n{}", text.trim_start_matches('\u{feff}'))
-            }
-            ParsingMode::ComposeUp => format!("{text}{COMPOSE_UP_COMMENT}\n"),
-            ParsingMode::Compose | ParsingMode::Earlier => text,
-        }
+    pub fn mark(self, compose_yaml: &str) -> String {
+        let is_marker = |line: &&str| [COMPOSE_UP_COMMENT, LEAVE_COMMENT].contains(&line.trim_end());
+        let text = String::from_iter(compose_yaml.split_inclusive('\n').filter(|line| !is_marker(line)));
+        if self == ParsingMode::ComposeUp { with_comment(&text, COMPOSE_UP_COMMENT) } else { text }
+    }
+}
+
+/// Marks the document as a deliberate change from [`ParsingMode::ComposeUp`] to its own mode.
+pub fn with_leave_marker(compose_yaml: &str) -> String {
+    with_comment(compose_yaml, LEAVE_COMMENT)
+}
+
+pub(crate) fn has_leave_marker(compose_yaml: &str) -> bool {
+    compose_yaml.lines().any(|line| line == LEAVE_COMMENT)
+}
+
+fn with_comment(text: &str, comment: &str) -> String {
+    if text.ends_with('\n') {
+        format!("{text}{comment}\n")
+    } else {
+        // A comment after the last line would add a newline to a block scalar there.
+        format!("{comment}\n{}", text.trim_start_matches('\u{feff}'))
     }
 }
