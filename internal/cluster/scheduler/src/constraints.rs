@@ -59,7 +59,8 @@ impl<'a> PlacementConstraints<'a> {
                     service_exclusions.entry(node.id).or_insert(Exclusion::DataNotAccepted);
                 }
             }
-            let followed = socket_peers::nodes_to_follow(view, spec, service);
+            let mut followed = socket_peers::nodes_to_follow(view, cluster, spec, service);
+            followed.retain(|node| !service_exclusions.contains_key(node));
             let has_node = !existing.is_empty() || service_data.values().any(|data| data.node().is_some());
             let stays = || has_node && socket_peers::is_anchored(spec, name, service);
             if !followed.is_empty() && !stays() {

@@ -61,7 +61,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 instances.insert(node.id, Instance { index, id, number: 0, pinned_node: Some(node.id), replica: None });
             }
         }
-        instances.retain(|node, _| !self.input.constraints.excluded.contains_key(node));
+        instances.retain(|node, _| match self.input.constraints.excluded.get(node) {
+            Some(crate::admission::Exclusion::PathCheckPending) => existing.iter().any(|record| record.node == *node),
+            exclusion => exclusion.is_none(),
+        });
         let mut instances: Vec<Instance<'a>> = instances.into_values().collect();
         instances.sort_by(|a, b| a.index.cmp(&b.index));
         instances

@@ -112,9 +112,28 @@ fn backends_follow_the_proxy_of_another_deployment_and_it_follows_those_with_dat
     deploy("wiki", managed(with_volume(on_edge(1))));
     world.set_node("b", NodeState::Down);
     world.settle();
+    assert_eq!(hosts_of(&world, &["proxy", "shop", "wiki"]), "cccb");
     world.set_node("b", NodeState::Ready);
     world.settle();
     assert_eq!(hosts_of(&world, &["proxy", "shop", "wiki"]), "bbbb");
+}
+
+#[test]
+fn other_programs_on_the_socket_follow_the_proxy_and_agents_attract_nothing() {
+    let world = World::current(&["a", "b", "c"]);
+    world.commit(intent::create_network(&world.view(), &NetworkName::new("edge").unwrap(), "local").unwrap()).unwrap();
+    let on_edge = |replicas| with_container(replicas, r#"{"networks": {"edge": {"external": "edge"}}}"#);
+    let ports = vec![PublishedPort { protocol: Protocol::Tcp, host_port: 80, target: 80, binding: Default::default() }];
+    for (name, service) in [
+        ("agent", ServiceSpec { placement: jaco_types::Placement::Global, ..on_socket(on_edge(1)) }),
+        ("proxy", ServiceSpec { ports, ..on_socket(on_edge(1)) }),
+        ("portainer", on_socket(on_edge(1))),
+        ("shop", managed(on_edge(3))),
+    ] {
+        world.apply(up(name, [("main", service)]));
+        world.settle();
+    }
+    assert_eq!(hosts_of(&world, &["proxy", "portainer", "shop"]), "aaaaa");
 }
 
 #[test]
