@@ -48,7 +48,9 @@ impl ExitCause {
         if was_signaled && wanted.is_task() {
             return if facts.was_watched { ExitCause::Signal } else { ExitCause::Shutdown };
         }
-        if was_signaled && wanted.service.restart == RestartMode::UnlessCompleted && container.exit_code == 0 {
+        // The image may have its own stop signal, so every signal counts.
+        let would_complete = wanted.service.restart == RestartMode::UnlessCompleted && container.exit_code == 0;
+        if would_complete && !wanted.is_task() && facts.signals.was_signaled_to_stop(container, true) {
             return ExitCause::Shutdown;
         }
         let exited_while_unwatched = wanted.service.restart != RestartMode::Always
