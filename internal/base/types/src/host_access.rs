@@ -114,8 +114,8 @@ impl HostAccess {
         } = service;
         depends_on.values().for_each(|Dependency { condition: _, required: _, restart: _ }| ());
         for PublishedPort { protocol: _, host_port, target: _, binding } in ports {
-            // A wide range has no listener, so it takes the traffic of any process on the host that uses one of its ports.
-            if *host_port < FIRST_UNPRIVILEGED_PORT || binding.last_port.is_some() {
+            // Without a listener, nothing detects a process on the host that uses the port, and it loses its traffic.
+            if *host_port < FIRST_UNPRIVILEGED_PORT || binding.forwarding == crate::Forwarding::DirectOnly {
                 self.add("ports", format!("{host_port}{}", binding.range_suffix()));
             }
         }

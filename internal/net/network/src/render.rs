@@ -57,6 +57,7 @@ pub(crate) fn render(
         bridges: bridges.collect(),
         ports: ports::kernel_ports(&input),
         masked_gateways: ports::masked_gateways(&input),
+        unmasked_containers: ports::unmasked_containers(&input),
         sandboxes: crate::sandboxes::policy(view),
     };
     let routes = local

@@ -70,5 +70,6 @@ fn policy(networks: u32) -> anyhow::Result<Policy> {
         bridges,
         ports: Vec::new(),
         masked_gateways: Default::default(),
+        unmasked_containers: Default::default(),
     })
 }

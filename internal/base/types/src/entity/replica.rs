@@ -340,4 +340,10 @@ impl ReplicaObserved {
         // that node may be down.
         (self.generation < desired.generation && self.node == desired.node && is_running).then_some(reported)
     }
+
+    /// Returns the revision that one of the replica's containers runs.
+    pub fn revision_of(&self, desired: &ReplicaDesired, container: Option<&str>) -> u64 {
+        let is_current = self.generation == desired.generation && container == self.container_id.as_deref();
+        desired.outgoing_revision.filter(|_| !is_current).unwrap_or(desired.revision)
+    }
 }

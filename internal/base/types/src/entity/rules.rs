@@ -107,7 +107,7 @@ impl Kind {
             Kind::RecoveryRecipient => (Admin, Hidden, &[]),
             Kind::BackupSettings | Kind::AlertTarget => (Admin, Hidden, &[Rotation]),
             Kind::BackupResult | Kind::AlertSilence | Kind::AlertState => (Admin, Hidden, &[]),
-            Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
+            Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer, Discovery]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
             Kind::Preview => (Deployer, Hidden, &[Component::Previews, Scheduler]),
             Kind::FloatingIp => (Admin, Hidden, &[Component::Failover, Discovery]),

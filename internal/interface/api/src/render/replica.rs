@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jaco_controlplane::is_port_skipped;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
@@ -96,6 +97,7 @@ fn desired_replica(
 ) -> v1::Replica {
     let observed = view.get::<ReplicaObserved>(desired.id.as_str());
     let current = observed.filter(|observed| is_current(desired, observed));
+    let ports = service.spec.into_iter().flat_map(|spec| &spec.ports);
     let mut replica = v1::Replica {
         id: desired.id.to_string(),
         deployment: desired.deployment.to_string(),
@@ -112,7 +114,7 @@ fn desired_replica(
         is_extra: matches!(desired.role, ReplicaRole::Spare | ReplicaRole::OldCopy),
         // Until the node reports again, the reported state belongs to an earlier attempt.
         attempt: current.map_or(desired.attempt, |observed| observed.attempt),
-        ports: service.spec.map(|spec| spec.ports.iter().map(port).collect()).unwrap_or_default(),
+        ports: ports.filter(|own| !is_port_skipped(view, &desired.deployment, own)).map(port).collect(),
         ..v1::Replica::default()
     };
     match (current, observed) {

@@ -38,7 +38,6 @@ pub(super) fn complete(
         for port in &mut draft.ports {
             port.binding.forwarding = forwarding(port, &draft.container, *keep_client_address);
         }
-        *keep_client_address = None;
     }
     report.set_service(None);
 }

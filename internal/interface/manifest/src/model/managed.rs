@@ -50,7 +50,11 @@ pub(super) fn mark(report: &mut Report<'_>, services: &mut Services) {
         }
         _ => {}
     }
-    for (service, _) in services.values_mut().filter(|_| report.is_compose_up) {
+    for (name, (service, _)) in services.iter_mut().filter(|_| report.is_compose_up) {
+        // The node translates labels only in this mode. With this one in the spec, a change of mode replaces the container.
+        if is_labeled(service) {
+            service.container.labels.insert("com.docker.compose.service".to_owned(), name.to_string());
+        }
         let is_long_running = service.job.is_none() && service.sandbox.is_none();
         service.shares_engine =
             is_long_running && (manages_all || is_labeled(service) || service.mounts_engine_socket());

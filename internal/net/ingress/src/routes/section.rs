@@ -215,11 +215,7 @@ fn candidates<'a>(
                 remote,
                 is_suspect: impairment.is_some(),
                 is_unverified: is_current && observed.trial.is_some(),
-                revision: if is_current {
-                    desired.revision
-                } else {
-                    desired.outgoing_revision.unwrap_or(desired.revision)
-                },
+                revision: observed.revision_of(desired, container),
             });
         }
     }

@@ -117,15 +117,25 @@ pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) ->
     Ok(())
 }
 
-/// Deletes the UDP flows to replicas that no longer serve their published port. `previous` is `None` if the previous
-/// policy is unknown.
+/// Deletes the UDP flows to replicas that no longer serve their published port, and those that began while no replica
+/// served it. `previous` is `None` if the previous policy is unknown.
 pub(super) fn delete_stale_udp_flows(socket: &Socket, previous: Option<&Policy>, policy: &Policy) -> io::Result<()> {
-    let had_no_udp_port =
-        previous.is_some_and(|previous| previous.ports.iter().all(|port| port.protocol != Protocol::Udp));
-    if had_no_udp_port {
+    let is_udp = |port: &&KernelPort| port.protocol == Protocol::Udp;
+    let is_new = |port: &&KernelPort| previous.is_none_or(|previous| !previous.ports.contains(port));
+    let added = Vec::from_iter(policy.ports.iter().filter(is_udp).filter(is_new));
+    if added.is_empty() && previous.is_some_and(|previous| !previous.ports.iter().any(|port| is_udp(&port))) {
         return Ok(());
     }
-    delete_flows(socket, |flow| is_stale_udp_flow(flow, policy))
+    // A socket can be bound only to an address of this host.
+    let is_local = |address: Ipv4Addr| std::net::UdpSocket::bind((address, 0)).is_ok();
+    delete_flows(socket, |flow| is_stale_udp_flow(flow, policy) || bypasses(flow, &added, is_local))
+}
+
+/// Whether a flow to one of these ports is not translated. It would stay so for as long as its client keeps sending.
+fn bypasses(flow: &Flow, ports: &[&KernelPort], is_local: impl Fn(Ipv4Addr) -> bool) -> bool {
+    let (address, number) = (*flow.original_dst.ip(), flow.original_dst.port());
+    let covers = |port: &&KernelPort| port.ports.contains(&number) && port.address.is_none_or(|own| own == address);
+    flow.original_dst == flow.translated_dst && ports.iter().any(covers) && is_local(address)
 }
 
 fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
@@ -169,6 +179,22 @@ mod tests {
             let flow =
                 Flow { original_dst: original_dst.parse().unwrap(), translated_dst: translated_dst.parse().unwrap() };
             assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{original_dst} {translated_dst}");
+        }
+    }
+
+    #[test]
+    fn udp_flow_that_began_without_a_replica_is_deleted() {
+        let port = KernelPort { protocol: Protocol::Udp, address: None, ports: 9000..=9999, targets: Vec::new() };
+        for (original_dst, translated_dst, is_deleted) in [
+            ("192.0.2.1:9500", "192.0.2.1:9500", true),
+            ("192.0.2.1:9500", "10.244.0.2:9500", false),
+            ("192.0.2.1:53", "192.0.2.1:53", false),
+            ("198.51.100.1:9500", "198.51.100.1:9500", false),
+        ] {
+            let flow =
+                Flow { original_dst: original_dst.parse().unwrap(), translated_dst: translated_dst.parse().unwrap() };
+            let is_local = |address| address == Ipv4Addr::new(192, 0, 2, 1);
+            assert_eq!(bypasses(&flow, &[&port], is_local), is_deleted, "{original_dst} {translated_dst}");
         }
     }
 }

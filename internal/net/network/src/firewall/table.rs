@@ -55,6 +55,8 @@ pub struct Policy {
     /// The gateways of the networks with published ports, each with the source address that replaces it. Otherwise, the
     /// clients of the proxy would appear to come from the container's own network.
     pub masked_gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The containers that still see such a gateway.
+    pub unmasked_containers: BTreeSet<Ipv4Addr>,
     /// What sandboxes may reach.
     pub sandboxes: SandboxPolicy,
     /// Whether connections from the mesh that have no conntrack entry are reset. This is set only shortly after a boot,
@@ -266,6 +268,10 @@ impl Policy {
                 "the way out",
             ),
         ];
+        let unmask = |container: &Ipv4Addr| {
+            rule(&[Is(Out, AnyBridge), InRange(Destination, (*container).into())], Accept, "sees the gateway")
+        };
+        rules.extend(self.unmasked_containers.iter().map(unmask));
         rules.extend(self.masked_gateways.iter().map(mask));
         rules
     }

@@ -30,6 +30,7 @@ fn policy(scopes: u32) -> Policy {
             KernelPort { protocol, address: Some([192, 0, 2, 1].into()), ports: 10000..=20000, targets },
         ],
         masked_gateways: [([10, 0, 0, 1].into(), [10, 16, 0, 1].into())].into(),
+        unmasked_containers: Default::default(),
     }
 }
 

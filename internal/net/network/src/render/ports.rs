@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
-use jaco_types::{Forwarding, MeshPeer, Node, PortRoute, ReplicaDesired, ReplicaObserved, Route, is_ingress_port};
+use jaco_types::{
+    Forwarding, JoinedNetwork, MeshPeer, Node, PortRoute, ReplicaDesired, ReplicaObserved, Route, is_ingress_port,
+};
 
 use super::Input;
 use crate::firewall::{KernelPort, TAILSCALE_PORT};
@@ -19,12 +21,14 @@ pub(super) fn kernel_ports(input: &Input<'_>) -> Vec<KernelPort> {
     routes.sort_by_key(|port| port.binding.forwarding != Forwarding::DirectOnly);
     let mut ports = Vec::new();
     for route in routes {
-        let targets = Vec::from_iter(local_addresses(input, route));
+        let targets = Vec::from_iter(local_targets(input, route));
         let bound = route.binding.addresses.iter().copied().filter(|own| !own.is_loopback()).filter_map(ipv4).map(Some);
         for address in bound.chain(route.binding.addresses.is_empty().then_some(None)).filter(|_| !targets.is_empty()) {
             ports.extend(free_ranges(input, route).into_iter().map(|ports| {
-                let target_port = if route.binding.last_port.is_some() { *ports.start() } else { route.target };
-                let targets = targets.iter().map(|target| SocketAddrV4::new(*target, target_port)).collect();
+                let same_port = route.binding.last_port.map(|_| *ports.start());
+                let target =
+                    |target: &SocketAddrV4| SocketAddrV4::new(*target.ip(), same_port.unwrap_or(target.port()));
+                let targets = targets.iter().map(target).collect();
                 KernelPort { protocol: route.protocol, address, ports, targets }
             }));
         }
@@ -44,7 +48,8 @@ fn is_direct(input: &Input<'_>, port: &PortRoute) -> bool {
     let is_ingress = is_ingress_port(port.protocol, port.host_port);
     match port.binding.forwarding {
         Forwarding::Proxy => {
-            let service = view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
+            let older = view.active_spec(&port.deployment).filter(|spec| !spec.is_compose_up);
+            let service = older.and_then(|spec| spec.services.get(&port.service));
             service.is_some_and(|service| service.keep_client_address) && !is_taken && !is_ingress
         }
         Forwarding::Direct if is_ingress => view.count::<Route>() == 0 && view.dashboard_domain().is_none(),
@@ -52,14 +57,18 @@ fn is_direct(input: &Input<'_>, port: &PortRoute) -> bool {
     }
 }
 
-/// Returns the addresses of the serving replicas on this node.
-fn local_addresses<'a>(input: &'a Input<'_>, port: &'a PortRoute) -> impl Iterator<Item = Ipv4Addr> {
+/// Returns the serving containers on this node, each with the container port of the revision that it runs.
+fn local_targets<'a>(input: &'a Input<'_>, port: &'a PortRoute) -> impl Iterator<Item = SocketAddrV4> {
     let replicas = input.view.on_node::<ReplicaDesired>(input.node);
     replicas.filter(|replica| replica.deployment == port.deployment && replica.service == port.service).filter_map(
         |replica| {
             let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
-            let (_, endpoints) = observed.serving(replica).filter(|_| observed.node == input.node)?;
-            ipv4(endpoints.first()?.address)
+            let (container, endpoints) = observed.serving(replica).filter(|_| observed.node == input.node)?;
+            let spec = input.view.spec(&port.deployment, observed.revision_of(replica, container));
+            let mut published =
+                spec.and_then(|spec| spec.services.get(&port.service)).into_iter().flat_map(|own| &own.ports);
+            let own = published.find(|own| (own.protocol, own.host_port) == (port.protocol, port.host_port));
+            Some(SocketAddrV4::new(ipv4(endpoints.first()?.address)?, own.map_or(port.target, |own| own.target)))
         },
     )
 }
@@ -95,4 +104,23 @@ pub(super) fn masked_gateways(input: &Input<'_>) -> BTreeMap<Ipv4Addr, Ipv4Addr>
     let publishing = services.filter(|(spec, service)| spec.is_compose_up && !service.ports.is_empty());
     let networks = publishing.flat_map(|(spec, service)| spec.networks_of(service));
     networks.filter_map(|network| Some((input.scopes.get(&network.scope)?.local.gateway(), source))).collect()
+}
+
+/// Returns the containers in older modes that share a network with a masked gateway. They may trust that gateway as
+/// their proxy.
+pub(super) fn unmasked_containers(input: &Input<'_>) -> BTreeSet<Ipv4Addr> {
+    let masked = masked_gateways(input);
+    let is_masked = |network: &JoinedNetwork| {
+        input.scopes.get(&network.scope).is_some_and(|scope| masked.contains_key(&scope.local.gateway()))
+    };
+    let is_affected = |replica: &&ReplicaDesired| {
+        spec_of(input.view, replica)
+            .is_some_and(|(spec, service)| !spec.is_compose_up && spec.networks_of(service).iter().any(is_masked))
+    };
+    let replicas = input.view.on_node::<ReplicaDesired>(input.node).filter(is_affected);
+    let observed = replicas.filter_map(|replica| input.view.get::<ReplicaObserved>(replica.id.as_str()));
+    let endpoints = observed.flat_map(|observed| {
+        observed.endpoints.iter().chain(observed.outgoing.iter().flat_map(|outgoing| &outgoing.endpoints))
+    });
+    endpoints.filter_map(|endpoint| ipv4(endpoint.address)).collect()
 }

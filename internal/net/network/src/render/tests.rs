@@ -251,3 +251,29 @@ fn direct_ports_are_forwarded_on_their_addresses_and_leave_routes_and_other_port
     cluster.put(jaco_types::Route { domain, path, deployment, service, port: 80, tls, strip_path: false, options });
     assert_eq!(forwarded(), [ranges[0], ranges[1], bound]);
 }
+
+fn publishing(container: &str, target: u16) -> ServiceSpec {
+    let port =
+        jaco_types::PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target, binding: Default::default() };
+    ServiceSpec { ports: vec![port], ..service(1, container) }
+}
+
+#[test]
+fn a_container_is_reached_on_the_port_of_its_own_revision() {
+    let cluster = shop(publishing("{}", 80));
+    let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
+    let binding = PortBinding { forwarding: Forwarding::Direct, ..Default::default() };
+    cluster.put(PortRoute { protocol: Protocol::Tcp, host_port: 8080, deployment, service, target: 3000, binding });
+    assert_eq!(cluster.world(&LocalState::default()).policy.ports[0].targets[0].port(), 80);
+}
+
+#[test]
+fn a_deployment_in_an_older_mode_still_sees_the_gateway_of_a_shared_network() {
+    let on_edge = r#"{"networks": {"edge": {"external": "edge"}}}"#;
+    let cluster = shop(service(1, on_edge));
+    let unmasked = || Vec::from_iter(cluster.world(&LocalState::default()).policy.unmasked_containers);
+    assert!(unmasked().is_empty());
+    let blog = deployment_spec("blog", [("web", publishing(on_edge, 80))]);
+    cluster.run(jaco_types::DeploymentSpec { is_compose_up: true, ..blog });
+    assert_eq!(unmasked(), [cluster.address("shop-web-0")]);
+}

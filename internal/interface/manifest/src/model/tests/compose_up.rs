@@ -102,3 +102,21 @@ fn each_port_gets_its_addresses_and_forwarding() {
         assert_eq!(Vec::from_iter(ports.chain(tags)).join(", "), expected, "{keys}");
     }
 }
+
+#[test]
+fn a_port_without_a_listener_requires_host_access() {
+    for (port, is_required) in [("192.0.2.1:5432:25", true), ("127.0.0.1:2525:25", false), ("5432:5432", false)] {
+        let (spec, _) = up_with("", &with_web(&format!("ports: ['{port}']")));
+        let access = jaco_types::HostAccess::of(&spec.services["web"], &spec, &Default::default());
+        assert_eq!(!access.is_empty(), is_required, "{port}");
+    }
+}
+
+#[test]
+fn a_change_of_mode_replaces_only_the_containers_with_proxy_labels() {
+    let compose = "services: {web: {image: a, labels: {traefik.enable: 'true'}}, db: {image: a}}";
+    let older = build_with("deployment: shop\n", compose, &Options::default()).0.unwrap();
+    let (spec, _) = up_with("", compose);
+    assert_ne!(spec.services["web"].hash(), older.services["web"].hash());
+    assert_eq!(spec.services["db"].hash(), older.services["db"].hash());
+}
