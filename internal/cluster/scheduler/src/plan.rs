@@ -16,6 +16,7 @@ use crate::draft::remove_orphans;
 use crate::facts::Facts;
 use crate::pass::Pass;
 use crate::resources::{Load, Reservation};
+use crate::socket_peers::may_have_peers;
 use crate::unused_slots::UnusedSlots;
 
 /// The changes that the leader proposes.
@@ -129,6 +130,7 @@ impl Planner {
         let mut affects_all = false;
         let mut became_unresponsive = false;
         let mut paths_changed = false;
+        let mut changed = BTreeSet::new();
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
@@ -158,6 +160,7 @@ impl Planner {
                     self.mark_dirty::<Deployment>(&change, |deployment| &deployment.name);
                     self.orphaned_counters.on_deployment_change(&change, view);
                     paths_changed |= affects_path_writers(&change, view);
+                    changed.extend(change.after::<Deployment>().or(change.before()).map(|own| own.name.clone()));
                 }
                 Kind::RevisionCounter => self.orphaned_counters.on_counter_change(&change, view),
                 Kind::DeploymentRevision => {
@@ -167,6 +170,8 @@ impl Planner {
                 Kind::ReplicaDesired => {
                     self.mark_dirty::<ReplicaDesired>(&change, |replica| &replica.deployment);
                     self.track_replica(&change, view);
+                    let replica = change.after::<ReplicaDesired>().or(change.before());
+                    changed.extend(replica.map(|replica| replica.deployment.clone()));
                     self.unused_slots.on_replica_change(&change, view);
                 }
                 Kind::Rollout => self.mark_dirty::<Rollout>(&change, |rollout| &rollout.deployment),
@@ -190,6 +195,11 @@ impl Planner {
         }
         if paths_changed {
             self.mark_path_users_dirty(view);
+        }
+        // These deployments follow each other's replicas.
+        if changed.iter().any(|name| may_have_peers(view, name) || may_have_peers(&self.last_view, name)) {
+            let names = view.list::<Deployment>().map(|deployment| &deployment.name);
+            self.dirty.extend(names.filter(|name| may_have_peers(view, name)).cloned());
         }
         if became_unresponsive {
             self.mark_unresponsive_dirty(view);

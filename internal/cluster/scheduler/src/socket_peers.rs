@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, NetworkName, NodeId, Placement, ServiceName, ServiceSpec, is_ingress_port,
+    Deployment, DeploymentName, DeploymentSpec, NetworkName, NodeId, Placement, ServiceName, ServiceSpec,
+    is_ingress_port,
 };
 
 use crate::cluster::Cluster;
@@ -70,6 +71,12 @@ pub(crate) fn nodes_to_follow(
     }
     let highest = candidates.iter().map(|(role, _)| *role).max();
     candidates.into_iter().filter(|(role, _)| Some(*role) == highest).map(|(_, node)| node).collect()
+}
+
+/// Whether a deployment may follow another one, or be followed.
+pub(crate) fn may_have_peers(view: &View, name: &DeploymentName) -> bool {
+    let mut services = view.active_spec(name).into_iter().flat_map(|spec| spec.services.values());
+    services.any(|service| Role::of(service).is_some() && !external_networks(service).is_empty())
 }
 
 fn external_networks(service: &ServiceSpec) -> BTreeSet<&NetworkName> {
