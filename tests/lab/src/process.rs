@@ -51,7 +51,9 @@ impl PidRecord {
 
     /// Waits for the process to exit. Returns `false` on timeout.
     pub(crate) fn wait(self, timeout: Duration) -> anyhow::Result<bool> {
-        let Some(descriptor) = self.open()? else { return Ok(true) };
+        // A process is shown as a zombie once its first thread has exited. The others may still hold its sockets.
+        let exists = |record: PidRecord| stat(record.pid).is_some_and(|(_, started)| started == record.started);
+        let Some(descriptor) = self.open_if(exists)? else { return Ok(true) };
         until_readable(&descriptor, timeout)
     }
 
@@ -65,6 +67,10 @@ impl PidRecord {
 
     /// Opens a pidfd, or returns `None` if the PID no longer refers to this process.
     pub(crate) fn open(self) -> anyhow::Result<Option<OwnedFd>> {
+        self.open_if(PidRecord::is_alive)
+    }
+
+    fn open_if(self, is_valid: impl Fn(PidRecord) -> bool) -> anyhow::Result<Option<OwnedFd>> {
         let pid = Pid::from_raw(self.pid).context("no process id")?;
         let descriptor = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(descriptor) => descriptor,
@@ -74,7 +80,7 @@ impl PidRecord {
             Err(error) => return Err(error).with_context(|| format!("process {pid}")),
         };
         // Check after opening, because from then on the pidfd cannot refer to a different process.
-        Ok(self.is_alive().then_some(descriptor))
+        Ok(is_valid(self).then_some(descriptor))
     }
 }
 

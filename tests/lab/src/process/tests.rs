@@ -48,3 +48,18 @@ fn a_pid_reused_by_a_thread_counts_as_exited() {
     .join()
     .unwrap();
 }
+
+#[test]
+fn waiting_for_a_process_includes_its_last_thread() {
+    let script = "import ctypes, threading, time\n\
+                  threading.Thread(target=time.sleep, args=[60]).start()\n\
+                  ctypes.CDLL(None).pthread_exit(0)";
+    let mut child = Command::new("python3").args(["-c", script]).spawn().unwrap();
+    let record = PidRecord::of(child.id()).unwrap();
+    let is_zombie = || if record.is_alive() { Err("it runs".to_owned()) } else { Ok(()) };
+    eventually(Duration::from_secs(20), "the first thread has exited", is_zombie).unwrap();
+    let has_exited = record.wait(Duration::ZERO).unwrap();
+    child.kill().unwrap();
+    assert!(!has_exited && record.wait(KILL_TIMEOUT).unwrap());
+    child.wait().unwrap();
+}
