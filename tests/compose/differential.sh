@@ -32,7 +32,7 @@ observe_ports() {
 
 ports_open_on_the_same_addresses_and_show_the_client() {
     local host
-    for host in host{1,2}; do on $host ip address add 198.51.100.1/32 dev lo; done
+    for host in host{1,2}; do on "$host" ip address add 198.51.100.1/32 dev lo; done
     compare ports "80 from outside: client
 443 from outside: client
 25 from outside: client
@@ -48,7 +48,7 @@ UDP from outside: client
 }
 
 observe_lifecycle() {
-    on "$1" docker exec app sh -c 'sort /state/log; cat /hooks/greet; echo "$SETTING"'
+    on "$1" docker exec app sh -c 'sort /state/log; cat /hooks/greet; printenv SETTING'
     on "$1" docker inspect app --format '{{.HostConfig.CpuShares}} {{len .HostConfig.CapAdd}}'
     on "$1" docker inspect slow --format '{{.State.Health.Status}}'
     on "$1" docker inspect seed --format '{{.State.Status}}'
