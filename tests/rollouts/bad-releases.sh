@@ -18,7 +18,7 @@ goes_back 'no config*exited with code 3'
 web "$good, command: [sh, -c, 'httpd -p 8080 -h /www; sleep 5; exit 4']"
 goes_back 'exited with code 4'
 web "$good, healthcheck: {test: 'echo not today; false', interval: 1s, retries: 2}"
-goes_back 'not today*health check'
+goes_back 'health check output*not today*did not become healthy in time'
 web "$good, ports: ['9099:8080']"
 goes_back '9099/tcp'
 

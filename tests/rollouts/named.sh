@@ -25,7 +25,7 @@ wait $!
 # After an abort, a container that had passed its trial keeps its own port until it is replaced.
 with_worker() {
     echo "services: {web: {$image, command: [httpd, -f, -p, '$1', -h, /www], deploy: {update_config: {monitor: 1s}}},
-        worker: {$image, command: [sleep, '$2'], deploy: {update_config: {monitor: $3}}}}" >compose.yml
+        worker: {$image, restart: always, command: [sleep, '$2'], deploy: {update_config: {monitor: $3}}}}" >compose.yml
     settings "${route/8080/$1}"
 }
 with_worker 8080 600 1s

@@ -15,7 +15,7 @@ sed -i s/web:1/web:typo/ compose.yml
 goes_back web:typo
 with_data "command: ['false']"
 goes_back 'exited with code 1'
-with_data "command: [sleep, '1']"
+with_data "command: [sleep, '1'], restart: always"
 goes_back failed
 with_data "healthcheck: {test: 'false', interval: 1s, retries: 2}"
 goes_back 'health check'
