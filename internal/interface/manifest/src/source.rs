@@ -15,6 +15,7 @@ mod files;
 mod include;
 mod parsing_mode;
 mod paths;
+mod pre_start;
 mod profiles;
 mod project;
 mod project_directory;

@@ -6,8 +6,7 @@
 //!
 //! Notable decisions:
 //! - `platform` is passed to Docker. The scheduler does not consider it yet, and a note says so.
-//! - A network's `name` has no effect unless the network is external, so a deployment cannot join another deployment's
-//!   network by name.
+//! - A network's `name` shares it only if an admin has created an external network with that name.
 
 mod parts;
 
@@ -190,7 +189,7 @@ pub static SERVICE: Table = Table {
         yes("platform"),
         yes("ports"),
         yes("post_start"),
-        later("pre_start", "run the step as a job with `pre_deploy`, or as a service that this one depends on"),
+        client("pre_start", ErrorCode::ValidationFailed),
         yes("pre_stop"),
         yes("privileged"),
         client("profiles", ErrorCode::ValidationFailed),

@@ -177,6 +177,16 @@ impl<'d> Report<'d> {
         }
     }
 
+    /// Reports a note that does not fail `--strict`, because the file needs no change.
+    pub(crate) fn inform(&mut self, feature: &str, location: &impl Located, message: &str) {
+        if self.noted_features.insert(feature.to_owned()) {
+            let code = ErrorCode::ValidationFailed;
+            let mut note = self.diagnostic(Severity::Note, code, Some(feature), location, message.to_owned());
+            note.details.insert(crate::diagnostic::INFORMATIONAL.to_owned(), feature.to_owned());
+            self.add(note);
+        }
+    }
+
     /// Reports a warning: the value is accepted, but may not work as the user expects.
     pub(crate) fn warn(&mut self, feature: &str, location: &impl Located, message: impl Into<String>) {
         self.push(Severity::Warning, ErrorCode::ValidationFailed, Some(feature), location, message.into());

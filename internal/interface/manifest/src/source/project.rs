@@ -10,7 +10,8 @@ use super::include::{Merged, merged};
 use super::parsing_mode::ParsingMode;
 use super::request::ProjectRequest;
 use super::{
-    environment, executables, paths, profiles, project_directory, render, sandboxes, seccomp, shared_env, variables,
+    environment, executables, paths, pre_start, profiles, project_directory, render, sandboxes, seccomp, shared_env,
+    variables,
 };
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
@@ -243,6 +244,7 @@ fn finish(
     profiles::warn_about_unknown(&tree, &active, &mut reader.diagnostics);
     profiles::keep_for_jobs(&mut tree, &active, jaco);
     profiles::apply(&mut tree, &active, &mut reader.diagnostics);
+    pre_start::add_services(reader, &mut tree, jaco);
     seccomp::inline(reader, &mut tree);
     let copied_bytes = environment::apply(reader, &mut tree, variables);
     if reader.is_exhausted() {
