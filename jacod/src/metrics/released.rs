@@ -118,6 +118,7 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, data_plane: &D
         helper_socket: folder.join("network.sock"),
         mesh_port: 0,
         mesh_offload: false,
+        serves_ipv6: None,
         dns_port: 0,
         bind_dns: Box::new(|| unreachable!("the resolver is not started")),
         resolver: Default::default(),

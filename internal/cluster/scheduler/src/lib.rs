@@ -110,6 +110,7 @@ pub use plan::{Plan, Planner, plan};
 pub use rebalancer::Rebalancer;
 pub use rejection::NodeRejection;
 pub use shared_data::shared_data_warnings;
+pub use socket_peers::proxy_that_misses;
 pub use split_data::{can_open_unused_copy, check_split_database, is_scaled_down, scaling_warnings};
 pub use tombstone::replace_with_tombstone;
 pub use traffic::{accepts_traffic, assign_floating_ips, dns_addresses, move_floating_ip, next_holder};

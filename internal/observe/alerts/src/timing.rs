@@ -29,7 +29,12 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::FloatingIp
         | Kind::RebootFailed => 30,
         // These often resolve on their own, or turn out to be symptoms.
-        Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup | Kind::VolumeDegraded => 60,
+        Kind::NodeImpaired
+        | Kind::ReplicasLoop
+        | Kind::ReplicasMissing
+        | Kind::ProxyMismatch
+        | Kind::Backup
+        | Kind::VolumeDegraded => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
         Kind::SandboxTemplate | Kind::DnsRecords => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
@@ -59,6 +64,7 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::MemoryKill
             | Kind::ReplicasLoop
             | Kind::ReplicasMissing
+            | Kind::ProxyMismatch
             | Kind::Certificate
             | Kind::Backup
             | Kind::LogExport

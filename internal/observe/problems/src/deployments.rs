@@ -38,6 +38,11 @@ pub(crate) fn find(
             continue;
         }
         let replicas = replicas.remove(name).unwrap_or_default();
+        problems.extend(jaco_scheduler::proxy_that_misses(view, &revision.spec, name).map(|proxy| {
+            let what = format!("the proxy in deployment {proxy} runs on another node, and does not see this service");
+            let advice = "move its data to the proxy's node with `jaco volume move`, or use a route in jaco.yaml";
+            Problem::new(Kind::ProxyMismatch, service_key(&deployment.name, name), &what, advice)
+        }));
         let service = Service::new(view, inputs.now_ms, (deployment, revision), (name, spec), &replicas);
         for problem in service.problems(node_problems) {
             if problem.kind == Kind::ReplicasMissing && service.has_no_own_failure() {

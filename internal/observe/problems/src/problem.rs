@@ -54,6 +54,8 @@ kinds! {
     ReplicasLoop = "replicas_loop",
     /// A service has fewer running replicas than desired.
     ReplicasMissing = "replicas_missing",
+    /// A service with proxy labels runs on another node than the proxy, which therefore does not see it.
+    ProxyMismatch = "proxy_mismatch",
     /// No node can start sandboxes from a template.
     SandboxTemplate = "sandbox_template",
     /// A floating IP is on no node, or cannot fail over.
