@@ -23,6 +23,9 @@ pub enum Command {
     Create {
         /// Network name.
         network: String,
+        /// Give the containers IPv6 addresses too.
+        #[arg(long)]
+        ipv6: bool,
     },
     /// Remove an external network that no deployment uses.
     #[command(alias = "rm")]
@@ -36,7 +39,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     let client = invocation.connect().await?;
     let deadline = invocation.deadline(NORMAL_TIMEOUT);
     let mut printer = invocation.printer();
-    let change = |name: &String| ChangeNetworkRequest { name: name.clone(), request_id: None };
+    let change = |name: &String| ChangeNetworkRequest { name: name.clone(), ..Default::default() };
     match command {
         Command::List => {
             let list = List::try_from(client.network_list(ListNetworksRequest::default(), deadline).await?)?;
@@ -48,8 +51,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 List::try_from(client.network_list(ListNetworksRequest { name: network.clone() }, deadline).await?)?;
             list.networks.iter().try_for_each(|network| printer.show(network))
         }
-        Command::Create { network } => {
-            client.network_create(change(network), deadline).await?;
+        Command::Create { network, ipv6 } => {
+            client.network_create(ChangeNetworkRequest { ipv6: *ipv6, ..change(network) }, deadline).await?;
             printer.show(&Changed { network: network.clone(), exists: true })
         }
         Command::Remove { network } => {

@@ -57,7 +57,8 @@ impl Baseline {
     pub(crate) async fn create_network(&self) -> anyhow::Result<()> {
         let options = [("com.docker.network.bridge.name".to_owned(), BRIDGE.to_owned())].into();
         let (subnet, gateway) = ("10.197.0.0/24".parse()?, "10.197.0.1".parse()?);
-        let network = NewNetwork { name: self.network.clone(), labels: BTreeMap::new(), options, subnet, gateway };
+        let network =
+            NewNetwork { name: self.network.clone(), labels: BTreeMap::new(), options, subnet, gateway, ipv6: None };
         Ok(self.engine.create_network(network).await?)
     }
 

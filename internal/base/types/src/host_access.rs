@@ -21,7 +21,7 @@ use crate::spec::{
 pub use rules::{is_time_zone_path, node_path};
 
 /// Lower ports are reserved for the host's own services, such as SSH on port 22.
-const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+pub const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// Maximum number of paths that a node may allow every deployment to mount.
 pub const MAX_ALLOWED_BINDS: usize = 64;
@@ -114,8 +114,8 @@ impl HostAccess {
         } = service;
         depends_on.values().for_each(|Dependency { condition: _, required: _, restart: _ }| ());
         for PublishedPort { protocol: _, host_port, target: _, binding } in ports {
-            // Without a listener, nothing detects a process on the host that uses the port, and it loses its traffic.
-            if *host_port < FIRST_UNPRIVILEGED_PORT || binding.forwarding == crate::Forwarding::DirectOnly {
+            // Nothing detects a process on the host that listens inside a wide range, and it loses its traffic.
+            if *host_port < FIRST_UNPRIVILEGED_PORT || binding.last_port.is_some() {
                 self.add("ports", format!("{host_port}{}", binding.range_suffix()));
             }
         }
@@ -190,6 +190,7 @@ impl HostAccess {
         healthcheck.iter().for_each(rules::review_healthcheck);
         volumes_from.iter().for_each(|VolumesFrom { service: _, read_only: _ }| ());
         let review_attachment = |NetworkAttachment {
+                                     ipv6: _,
                                      aliases: _,
                                      ipv4_address: _,
                                      ipv6_address: _,
@@ -333,7 +334,7 @@ pub fn host_access(
     } = deployment;
     // Each network is an isolated bridge, and routes go through the ingress. Only a static subnet changes the hosts'
     // routing tables.
-    networks.values().for_each(|NetworkSpec { internal: _, external: _, name: _, fixed: _, labels: _ }| ());
+    networks.values().for_each(|NetworkSpec { internal: _, external: _, name: _, fixed: _, ipv6: _, labels: _ }| ());
     routes
         .iter()
         .for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _, options: _ }| ());

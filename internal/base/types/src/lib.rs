@@ -37,7 +37,9 @@ pub use deployment_limit::DeploymentLimit;
 pub use engine_info::EngineInfo;
 pub use entity::*;
 pub use error::{ErrorCode, UserError};
-pub use host_access::{HostAccess, MAX_ALLOWED_BINDS, SettingsByKey, host_access, is_time_zone_path, node_path};
+pub use host_access::{
+    FIRST_UNPRIVILEGED_PORT, HostAccess, MAX_ALLOWED_BINDS, SettingsByKey, host_access, is_time_zone_path, node_path,
+};
 pub use log::{LogLine, LogStream, LoggedContainer};
 pub use name::{
     BlobId, DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,

@@ -12,6 +12,7 @@ mod files;
 mod hash;
 mod host_path;
 mod image;
+mod ipv6;
 mod job;
 mod lifecycle;
 mod mount;
@@ -52,6 +53,7 @@ pub use host_path::{is_data_path, is_socket_path, paths_overlap};
 pub use image::{
     INTERNAL_REGISTRY, ImageConfig, ImageInfo, compatible_architecture, local_architecture, repository_and_tag,
 };
+pub use ipv6::Ipv6Range;
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};

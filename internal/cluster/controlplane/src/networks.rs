@@ -8,7 +8,10 @@ use jaco_types::{NetworkName, UserError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetworkChange {
     /// See [`intent::create_network`].
-    Create,
+    Create {
+        /// Whether the network has IPv6.
+        ipv6: bool,
+    },
     /// See [`intent::remove_network`].
     Remove,
 }
@@ -23,7 +26,7 @@ impl NetworkChange {
         request_id: Option<RequestId>,
     ) -> Result<(), UserError> {
         let plan = |view: &View| match self {
-            NetworkChange::Create => intent::create_network(view, name, actor),
+            NetworkChange::Create { ipv6 } => intent::create_network(view, name, ipv6, actor),
             NetworkChange::Remove => intent::remove_network(view, name, actor),
         };
         update_once(store, request_id, plan).await

@@ -4,10 +4,14 @@
 //! A volume is local to one node, so the same name may refer to a separate *copy* on each node. A copy is *outdated*
 //! once another copy has replaced it, for example after the volume was moved or restored to another node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use jaco_state::View;
-use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec, VolumeCopy};
+use jaco_types::{
+    Constraint, DeploymentSpec, FloatingIp, Forwarding, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec,
+    VolumeCopy,
+};
 
 use crate::cluster::Cluster;
 use crate::data::is_unassigned;
@@ -22,6 +26,8 @@ pub(crate) enum Exclusion<'a> {
     MissingDevice(&'a str),
     /// The services of other deployments that it must share the Docker socket with are on other nodes.
     OtherEngine,
+    /// Another node has the address of a port that is open only on a replica's own node.
+    OtherAddress,
     /// The node has an outdated copy of the volume with this source.
     OutdatedCopy(&'a str),
     /// The node was restored from a snapshot and awaits `jaco node accept-data`. Until then, a replica with new data
@@ -97,6 +103,17 @@ pub(crate) fn excluded<'a>(
     excluded
 }
 
+/// Returns the live nodes on which a service must run for its ports to be open. Empty if it may run anywhere.
+pub(crate) fn nodes_with_port_addresses(view: &View, cluster: &Cluster<'_>, service: &ServiceSpec) -> BTreeSet<NodeId> {
+    let ports = service.ports.iter().filter(|port| port.binding.forwarding == Forwarding::DirectOnly);
+    // A replica does not follow a floating IP, which may move at any time.
+    let is_fixed = |address: &IpAddr| view.list::<FloatingIp>().all(|floating| floating.address != *address);
+    let addresses = ports.flat_map(|port| port.binding.addresses.iter().copied()).filter(is_fixed);
+    let owners = addresses.flat_map(|address| view.list::<Node>().filter(move |node| node.has_address(address)));
+    let is_usable = |node: &NodeId| service.placement.is_automatic() && cluster.eligible().any(|own| own.id == *node);
+    owners.map(|node| node.id).filter(is_usable).collect()
+}
+
 /// Whether a node may create a missing host path. This is allowed only on first use, because a path that is missing
 /// later may be an unmounted disk or the data of a lost node.
 fn may_create_path(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
@@ -122,6 +139,7 @@ impl Exclusion<'_> {
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
             Exclusion::MissingDevice(path) => format!("the GPU or device {path} does not exist on"),
             Exclusion::OtherEngine => "the Docker socket does not show its proxy or backends on".to_owned(),
+            Exclusion::OtherAddress => "the address of its published port is missing on".to_owned(),
             Exclusion::OutdatedCopy(volume) => format!("an outdated copy of volume {volume} blocks placement on"),
             Exclusion::DataNotAccepted => "data is waiting for `jaco node accept-data` on".to_owned(),
             Exclusion::UncheckedForPreview => {

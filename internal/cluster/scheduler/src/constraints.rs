@@ -59,13 +59,17 @@ impl<'a> PlacementConstraints<'a> {
                     service_exclusions.entry(node.id).or_insert(Exclusion::DataNotAccepted);
                 }
             }
-            let mut followed = socket_peers::nodes_to_follow(view, cluster, spec, service);
-            followed.retain(|node| !service_exclusions.contains_key(node));
             let has_node = !existing.is_empty() || service_data.values().any(|data| data.node().is_some());
             let stays = || has_node && socket_peers::is_anchored(spec, name, service);
-            if !followed.is_empty() && !stays() {
-                for node in cluster.nodes().filter(|node| !followed.contains(&node.id)) {
-                    service_exclusions.entry(node.id).or_insert(Exclusion::OtherEngine);
+            for (mut preferred, reason) in [
+                (admission::nodes_with_port_addresses(view, cluster, service), Exclusion::OtherAddress),
+                (socket_peers::nodes_to_follow(view, cluster, spec, service), Exclusion::OtherEngine),
+            ] {
+                preferred.retain(|node| !service_exclusions.contains_key(node));
+                if !preferred.is_empty() && !stays() {
+                    for node in cluster.nodes().filter(|node| !preferred.contains(&node.id)) {
+                        service_exclusions.entry(node.id).or_insert(reason);
+                    }
                 }
             }
             data.insert(name, service_data);

@@ -99,6 +99,9 @@ impl PlacementRequest<'_> {
                 "the proxy on the Docker socket, or the services behind it, run on another node",
                 "use routes in jaco.yaml instead of the proxy",
             ),
+            Some(Exclusion::OtherAddress) => {
+                reject("another node has the address of its published port", "publish the port on all addresses")
+            }
             Some(Exclusion::OutdatedCopy(volume)) => reject(
                 format!("it has an outdated or diverged copy of volume {volume}"),
                 "check the copy with `jaco volume list`; select it with `jaco volume use`",
@@ -111,9 +114,10 @@ impl PlacementRequest<'_> {
                 "an earlier deployment with this name may have left data on it",
                 "check `jaco volume list`; if there is no such data, the node accepts the preview shortly",
             ),
-            Some(Exclusion::PathCheckPending) => {
-                reject("the nodes have not checked the service's host paths yet", "the check runs after the apply")
-            }
+            Some(Exclusion::PathCheckPending) => reject(
+                "the nodes have not checked the service's host paths, devices and GPUs yet",
+                "the check runs after the apply",
+            ),
             None => {
                 let (required_node, bound_by) =
                     self.bound_node.filter(|(required_node, _)| *required_node != node.id)?;

@@ -70,7 +70,8 @@ impl Networks for Api {
     }
 
     async fn create(&self, request: Request<v1::ChangeNetworkRequest>) -> RpcResult<v1::ChangeNetworkResponse> {
-        respond(self.change_network(NetworkChange::Create, &identity(&request)?, request.into_inner())).await
+        let change = NetworkChange::Create { ipv6: request.get_ref().ipv6 };
+        respond(self.change_network(change, &identity(&request)?, request.into_inner())).await
     }
 
     async fn remove(&self, request: Request<v1::ChangeNetworkRequest>) -> RpcResult<v1::ChangeNetworkResponse> {

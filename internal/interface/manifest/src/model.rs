@@ -371,6 +371,7 @@ impl<'a> Sections<'a> {
             ipam::check_addresses(report, &mut service.draft, &networks, &mut addresses);
             for (key, attachment) in &mut service.draft.container.networks {
                 attachment.external = networks.get(key).and_then(|network| network.external.clone());
+                attachment.ipv6 = networks.get(key).and_then(|network| network.ipv6);
             }
         }
         report.set_service(None);

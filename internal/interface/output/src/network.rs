@@ -37,6 +37,8 @@ struct Subnet {
     host: String,
     subnet: String,
     gateway: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    ipv6_subnet: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     replicas: BTreeMap<String, String>,
 }
@@ -52,7 +54,13 @@ impl TryFrom<v1::ListNetworksResponse> for List {
     type Error = UserError;
 
     fn try_from(wire: v1::ListNetworksResponse) -> Result<Self, UserError> {
-        let subnet = |v1::NetworkSubnet { host, subnet, gateway, replicas }| Subnet { host, subnet, gateway, replicas };
+        let subnet = |v1::NetworkSubnet { host, subnet, gateway, ipv6_subnet, replicas }| Subnet {
+            host,
+            subnet,
+            gateway,
+            ipv6_subnet,
+            replicas,
+        };
         let network = |v1::Network { name, external, internal, bridge, services, subnets }| Network {
             name,
             external,
@@ -114,6 +122,9 @@ impl Network {
         let mut replicas = Table::new(&["REPLICA", "HOST", "ADDRESS"]);
         for subnet in &self.subnets {
             subnets.row([&subnet.host, &subnet.subnet, &subnet.gateway].map(String::clone));
+            if !subnet.ipv6_subnet.is_empty() {
+                subnets.row([subnet.host.clone(), subnet.ipv6_subnet.clone(), "-".to_owned()]);
+            }
             subnet
                 .replicas
                 .iter()

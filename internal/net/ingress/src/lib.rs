@@ -60,8 +60,8 @@ pub use listen::{HttpListener, Scheme, bind_http};
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket};
 pub use routes::{
-    Backend, Decryptor, Endpoint, H2C_LABEL, PortRule, RouteFeed, RouteMatch, RouteRule, Router, Table, TableSecrets,
-    UpstreamProtocol, VersionedTable, render,
+    Backend, Decryptor, Endpoint, H2C_LABEL, PortAddresses, PortRule, RouteFeed, RouteMatch, RouteRule, Router, Table,
+    TableSecrets, UpstreamProtocol, VersionedTable, render,
 };
 pub use server::{Ingress, StartError, WithdrawalResult};
 pub use stats::{DURATION_BUCKETS_MICROS, RequestStats, RouteStats, Stats};

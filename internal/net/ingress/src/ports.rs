@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::routes::table::PortAddresses;
 use crate::shared::Shared;
 use inherited::Unclaimed;
 use owner::PortOwners;
@@ -74,8 +75,7 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
 /// An open port.
 struct OpenPort {
     closed: CancellationToken,
-    /// The addresses from the table, or `None` for the default.
-    addresses: Option<Vec<IpAddr>>,
+    addresses: PortAddresses,
     /// Shared with the listeners' tasks; empty for UDP.
     listeners: Vec<Arc<TcpListener>>,
 }
@@ -117,8 +117,7 @@ impl Listeners {
         let table = self.shared.table.load_full();
         let keeper = &self.keeper;
         self.open.retain(|key, open| {
-            let is_published =
-                table.ports.contains_key(key) && table.port_addresses.get(key) == open.addresses.as_ref();
+            let is_published = table.ports.contains_key(key) && table.port_addresses.get(key) == Some(&open.addresses);
             if !is_published {
                 open.closed.cancel();
                 open.listeners.iter().for_each(|listener| inherited::stop_listening(listener.as_ref()));
@@ -131,7 +130,7 @@ impl Listeners {
             if self.open.contains_key(key) {
                 continue;
             }
-            match self.listen(*key, table.port_addresses.get(key)) {
+            match self.listen(*key, table.port_addresses.get(key).cloned().unwrap_or_default()) {
                 Ok(open) => {
                     self.open.insert(*key, open);
                 }
@@ -151,11 +150,20 @@ impl Listeners {
         });
     }
 
-    fn listen(&mut self, key: PortKey, addresses: Option<&Vec<IpAddr>>) -> io::Result<OpenPort> {
-        let wanted = addresses.map_or(std::slice::from_ref(&self.address), Vec::as_slice);
-        let sockets = match self.unclaimed.take(key, wanted, self.keeper.as_ref()) {
+    fn listen(&mut self, key: PortKey, addresses: PortAddresses) -> io::Result<OpenPort> {
+        let everywhere = vec![self.address];
+        let bind = |all: &[IpAddr]| -> io::Result<Vec<PortSocket>> {
+            all.iter().map(|own| PortSocket::bind_with_fallback(key, *own, addresses.forwarding)).collect()
+        };
+        let wanted = addresses.served().unwrap_or_else(|| everywhere.clone());
+        let sockets = match self.unclaimed.take(key, &wanted, self.keeper.as_ref()) {
             Some(inherited) => inherited,
-            None => wanted.iter().map(|own| PortSocket::bind_with_fallback(key, *own)).collect::<Result<_, _>>()?,
+            None if addresses.forwarding == jaco_types::Forwarding::DirectOnly => {
+                // The kernel's rule would take the traffic of a process that already has the port on another address.
+                drop(bind(if addresses.addresses.is_empty() { &everywhere } else { &addresses.addresses })?);
+                bind(&wanted)?
+            }
+            None => bind(&wanted)?,
         };
         // Nothing is served until every socket is ready, because a failure would leave the others open.
         let (mut listeners, mut datagram_sockets) = (Vec::new(), Vec::new());
@@ -179,7 +187,7 @@ impl Listeners {
         for socket in datagram_sockets {
             self.tasks.spawn(udp::serve(port.clone(), socket));
         }
-        Ok(OpenPort { closed, addresses: addresses.cloned(), listeners })
+        Ok(OpenPort { closed, addresses, listeners })
     }
 
     /// Closes this process's sockets. The duplicates that the [`PortKeeper`] (such as systemd) holds continue to queue

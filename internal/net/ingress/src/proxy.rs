@@ -115,7 +115,7 @@ async fn route(
         if let Some(reply) = destination.key_authorization(&table) {
             return Ok(reply::text(StatusCode::OK, reply));
         }
-        if destination.is_dashboard(&table) { None } else { Some(destination.route(&table)?) }
+        if destination.is_dashboard(&table) { None } else { Some(destination.route(&table, client.remote.local_ip)?) }
     };
     let Some((route, path)) = found else {
         return Box::pin(to_dashboard::response(exchange, origin, &destination, request)).await;

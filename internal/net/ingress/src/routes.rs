@@ -18,4 +18,4 @@ pub use renderer::render;
 pub use router::{RouteMatch, Router};
 pub use secrets::{Decryptor, TableSecrets};
 pub use section::H2C_LABEL;
-pub use table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};
+pub use table::{Backend, Endpoint, PortAddresses, PortRule, RouteRule, Table, UpstreamProtocol};

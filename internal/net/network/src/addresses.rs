@@ -94,7 +94,12 @@ impl<'a> Addresses<'a> {
             };
         };
         let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
-        let desired = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
+        let desired = Subnet {
+            fixed_gateway,
+            internal: spec.internal,
+            ipv6: spec.ipv6,
+            ..Subnet::new(scope.clone(), self.node, cidr)
+        };
         let block = AddressBlock { cidr: AddressBlock::containing(cidr), node: self.node };
 
         let needs_block = self.cluster.has_mesh() && spec.fixed.is_none();
@@ -153,14 +158,15 @@ impl<'a> Addresses<'a> {
         self.first_free(avoid)
     }
 
-    /// Keeps the recorded range although it is no longer usable, because the pool has no free range. The `internal`
-    /// flag is still updated, because the firewall needs it.
+    /// Keeps the recorded range although it is no longer usable, because the pool has no free range. The other
+    /// settings are still updated, because the firewall needs them.
     fn keep_range(&self, recorded: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
-        if recorded.internal == spec.internal {
+        let desired = Subnet { internal: spec.internal, ipv6: spec.ipv6, ..recorded.clone() };
+        if desired == *recorded {
             return None;
         }
         let mut transaction = Transaction::new(Actor::Runtime);
-        self.replace(&mut transaction, Subnet { internal: spec.internal, ..recorded.clone() });
+        self.replace(&mut transaction, desired);
         Some(transaction)
     }
 

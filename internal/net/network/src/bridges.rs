@@ -17,11 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use jaco_runtime::engine::Network;
 use jaco_runtime::{Engine, NetworkError};
 use jaco_state::{Retry, UpdateError, View, update};
-use jaco_types::{ClusterMeta, NetworkScope, NetworkSpec, NodeId, ReplicaDesired, Subnet, label};
+use jaco_types::{
+    ClusterMeta, ExternalNetwork, Ipv6Range, NetworkScope, NetworkSpec, NodeId, ReplicaDesired, Subnet, label,
+};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::addresses::Addresses;
@@ -68,10 +70,13 @@ pub(crate) fn replica_networks(view: &View, replica: &ReplicaDesired) -> Option<
     let networks = spec.networks_of(service).into_iter().map(|network| {
         let revisions = view.active_spec(&spec.name).into_iter().chain([spec]);
         let mut settings = revisions.filter_map(|spec| spec.networks.get(&network.key));
-        (
-            network.scope,
-            settings.find(|settings| settings.external == network.attachment.external).cloned().unwrap_or_default(),
-        )
+        let found = settings.find(|settings| settings.external == network.attachment.external);
+        let mut settings = found.cloned().unwrap_or_default();
+        let external = network.attachment.external.and_then(|name| view.get::<ExternalNetwork>(name.as_str()));
+        if external.is_some_and(|external| external.ipv6) {
+            settings.ipv6 = Some(Ipv6Range::DEFAULT);
+        }
+        (network.scope, settings)
     });
     Some(networks.collect())
 }
@@ -175,6 +180,7 @@ impl Bridges {
             if found.as_ref().is_some_and(|found| !request::belongs_to(found, cluster, scope)) {
                 return Err(BridgeError::ForeignNetwork { name, scope: scope.clone() }.into());
             }
+            self.prepare_ipv6(cluster, scope, spec, found.as_ref()).await?;
             let subnet = self.ensure_subnet(cluster, scope, spec, &rejected).await?;
             let is_up_to_date = |found: &Network| {
                 request::matches(found, &subnet)
@@ -183,6 +189,7 @@ impl Bridges {
             if found.as_ref().is_some_and(is_up_to_date) {
                 break subnet;
             }
+            self.assignments.hold(scope);
             self.empty_and_remove(&name, found, &mut to_reconnect).await?;
             let mtu = self.shared.local.borrow().mtus.values().copied().min().unwrap_or(MTU);
             let network = request::new_network(cluster, &subnet, spec, mtu, self.engine().uses_nftables().await?);
@@ -203,6 +210,39 @@ impl Bridges {
             result = result.and(self.connect(container, &subnet, spec).await);
         }
         result
+    }
+
+    /// Checks that a network can get its IPv6 subnet. This comes before the subnet is recorded, because IPv6 rules
+    /// would fail the whole firewall on a host without IPv6, and before running containers lose their network.
+    async fn prepare_ipv6(
+        &self,
+        cluster: &ClusterMeta,
+        scope: &NetworkScope,
+        spec: &NetworkSpec,
+        found: Option<&Network>,
+    ) -> Result<(), NetworkError> {
+        let Some(range) = spec.ipv6 else { return Ok(()) };
+        let is_whole = spec.fixed.is_some() && range != Ipv6Range::DEFAULT;
+        let wanted =
+            if is_whole { range.0 } else { range.subnet(spec.fixed.map_or(cluster.ipam_pool, |own| own.subnet)) };
+        let has_it = |own: Ipv6Net| if is_whole { own == wanted } else { wanted.contains(&own) };
+        if found.and_then(|found| found.ipv6_subnet).is_some_and(has_it) {
+            return Ok(());
+        }
+        let failed = |error| BridgeError::Ipv6 { scope: scope.clone(), error };
+        for other in self.engine().all_networks().await?.iter().filter(|other| other.name != scope.engine_name()) {
+            let Some(taken) = other.ipv6_subnet else { continue };
+            // Derived subnets are disjoint, because their IPv4 subnets are.
+            let are_derived = !is_whole && other.subnet.is_some_and(|ipv4| range.subnet(ipv4) == taken);
+            if !are_derived && (taken.contains(&wanted) || wanted.contains(&taken)) {
+                let text = format!("Docker network {} has {taken}; remove it, or choose another subnet", other.name);
+                return Err(failed(std::io::Error::other(text)).into());
+            }
+        }
+        if self.uses_host_engine {
+            crate::ipv6::prepare_host(&self.shared.options.data_dir, wanted).map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Returns a network's subnet, allocating it first if necessary.

@@ -3,16 +3,17 @@
 //! nginx marks an upstream as failed after one interrupted connection, and responds with 502 once all upstreams have
 //! failed.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use jaco_state::View;
-use jaco_types::{ReplicaDesired, ReplicaObserved, Subnet};
+use jaco_types::{Ipv6Range, ReplicaDesired, ReplicaObserved, Subnet};
 use serde::{Deserialize, Serialize};
 
-use crate::local::LocalContainer;
+use crate::local::{LocalContainer, ipv4_in};
 use crate::tcp_sockets::{self, State, TcpSocket};
 
 /// Maximum wait for the connections to close. A client's connection pool never closes them, so a service with such
@@ -26,6 +27,8 @@ pub(crate) struct Callers {
     subnets: Vec<Ipv4Net>,
     /// The container's own addresses, and the gateways from which the ingress connects.
     except: Vec<Ipv4Addr>,
+    #[serde(default)]
+    ipv6_ranges: BTreeSet<Ipv6Range>,
 }
 
 /// Returns the ID of the container that receives a replica's traffic.
@@ -54,7 +57,8 @@ impl Callers {
         let (subnets, mut except): (Vec<_>, Vec<_>) =
             view.list::<Subnet>().filter(is_joined).map(|subnet| (subnet.cidr, subnet.gateway())).unzip();
         except.extend(container.addresses.values().flatten());
-        if subnets.is_empty() { None } else { Some(Callers { subnets, except }) }
+        let ipv6_ranges = view.list::<Subnet>().filter(is_joined).filter_map(|subnet| subnet.ipv6).collect();
+        if subnets.is_empty() { None } else { Some(Callers { subnets, except, ipv6_ranges }) }
     }
 
     /// Blocks until no caller has a connection into the calling thread's network namespace, for at most [`DRAIN_TIMEOUT`].
@@ -73,11 +77,13 @@ impl Callers {
     fn are_connected(&self, sockets: &[TcpSocket]) -> bool {
         let listening: Vec<u16> =
             sockets.iter().filter(|socket| socket.state == State::Listening).map(|socket| socket.port).collect();
-        let is_caller = |remote: SocketAddrV4| {
-            !self.except.contains(remote.ip()) && self.subnets.iter().any(|subnet| subnet.contains(remote.ip()))
+        let is_caller = |remote: Ipv4Addr| {
+            !self.except.contains(&remote) && self.subnets.iter().any(|subnet| subnet.contains(&remote))
         };
         let mut open = sockets.iter().filter(|socket| [State::Established, State::SynReceived].contains(&socket.state));
-        open.any(|socket| listening.contains(&socket.port) && socket.remote.is_some_and(is_caller))
+        open.any(|socket| {
+            listening.contains(&socket.port) && ipv4_in(&self.ipv6_ranges, socket.remote.ip()).is_some_and(is_caller)
+        })
     }
 }
 
@@ -103,7 +109,7 @@ mod tests {
             Callers::of(&cluster.view(), &container)
         };
         assert_eq!(callers_with(1), None);
-        let Callers { subnets, except } = callers_with(2).unwrap();
+        let Callers { subnets, except, .. } = callers_with(2).unwrap();
         assert_eq!(
             format!("{subnets:?} {except:?}"),
             "[10.244.0.0/26, 10.244.1.0/26] [10.244.0.1, 10.244.1.1, 10.244.0.2]"
@@ -113,8 +119,11 @@ mod tests {
     #[test]
     fn only_open_connections_from_other_containers_count() {
         let Some(namespace) = Namespace::new("only_open_connections_from_other_containers_count") else { return };
-        let callers =
-            |except: [u8; 4]| Callers { subnets: vec!["127.0.0.0/26".parse().unwrap()], except: vec![except.into()] };
+        let callers = |except: [u8; 4]| Callers {
+            subnets: vec!["127.0.0.0/26".parse().unwrap()],
+            except: vec![except.into()],
+            ipv6_ranges: [Ipv6Range::DEFAULT].into(),
+        };
         let are_connected = |except| {
             let sockets = namespace.inside(tcp_sockets::list).unwrap();
             callers(except).are_connected(&sockets)

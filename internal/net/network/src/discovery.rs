@@ -18,7 +18,7 @@ use crate::error::{BridgeError, MeshError};
 use crate::firewall::conntrack;
 use crate::helper::{Outcome, Request, Task};
 use crate::host::Host;
-use crate::local::LocalContainer;
+use crate::local::{LocalContainer, ipv6_address};
 use crate::mesh::DeviceKind;
 use crate::probe::{self, Path};
 use crate::redirector::Redirector;
@@ -112,10 +112,14 @@ impl Discovery {
             return;
         };
         let is_direct = |port: &PublishedPort| port.binding.forwarding != Forwarding::Proxy;
-        if !found.spec(&view).is_some_and(|(_, service)| service.ports.iter().any(is_direct)) {
+        let Some((spec, service)) = found.spec(&view).filter(|(_, service)| service.ports.iter().any(is_direct)) else {
             return;
-        }
-        let addresses: Arc<[_]> = found.addresses.values().flatten().copied().collect();
+        };
+        let ipv6 = spec.networks_of(service).into_iter().filter_map(|network| {
+            let ipv4 = (*found.addresses.get(&network.scope.engine_name())?)?;
+            ipv6_address(&view, self.shared.options.node, &network, ipv4)
+        });
+        let addresses: Arc<[_]> = found.addresses.values().flatten().map(|ipv4| (*ipv4).into()).chain(ipv6).collect();
         let drained = async {
             // conntrack events would need a subscription for every flow on the host.
             let mut polls = tokio::time::interval(CONNECTION_POLL_INTERVAL);

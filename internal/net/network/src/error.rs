@@ -72,6 +72,8 @@ pub(crate) enum BridgeError {
     ForeignNetwork { name: String, scope: NetworkScope },
     #[error(transparent)]
     Address(AddressError),
+    #[error("network {scope} cannot have IPv6 on this node: {error}")]
+    Ipv6 { scope: NetworkScope, error: io::Error },
     #[error("subnet {key} was freed concurrently")]
     SubnetFreed { key: String },
     #[error("network {scope} has no free address in {range} on this node; add a node, or run fewer replicas")]
@@ -201,7 +203,9 @@ impl From<BridgeError> for NetworkError {
                 NotReady(UserError::new(ErrorCode::DiskFull, text))
             }
             BridgeError::ResolverFile { .. } => NotReady(UserError::new(ErrorCode::Internal, text)),
-            BridgeError::ForeignNetwork { .. } => Failed(UserError::new(ErrorCode::DockerError, text)),
+            BridgeError::ForeignNetwork { .. } | BridgeError::Ipv6 { .. } => {
+                Failed(UserError::new(ErrorCode::DockerError, text))
+            }
             BridgeError::Address(error) => Failed(error.into()),
             BridgeError::SubnetFull { .. } => Failed(UserError::new(ErrorCode::SubnetPoolExhausted, text)),
             BridgeError::OrphanedBridges(reason) => Failed(UserError::internal(text, reason)),

@@ -142,10 +142,7 @@ impl FloatingAddress {
     pub fn has_connections(&self) -> io::Result<bool> {
         let mut sockets = tcp_sockets::list()?.into_iter().filter(|socket| socket.local_ip == self.address);
         let is_open = |state| matches!(state, State::Established | State::SynReceived | State::Closing);
-        match (sockets.any(|socket| is_open(socket.state)), self.address) {
-            (false, IpAddr::V4(address)) => conntrack::has_forwarded_connections(address),
-            (has_sockets, _) => Ok(has_sockets),
-        }
+        Ok(sockets.any(|socket| is_open(socket.state)) || conntrack::has_forwarded_connections(self.address)?)
     }
 
     fn index(&self) -> u32 {

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jaco_runtime::Engine;
 use jaco_runtime::engine::{Container, EngineError};
 use jaco_types::label;
@@ -49,6 +49,7 @@ const ENGINE_NAMESPACES: &str = "/var/run/docker/netns";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     EnsureAcceptRules,
+    EnsureIpv6AcceptRules,
     RemoveAcceptRules,
     /// Checks for Docker's iptables chain. The outcome is `Refused` if the chain is missing.
     FindEngineChain,
@@ -72,7 +73,7 @@ impl Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Task {
     SetRoutes(ContainerRoutes),
-    SetRules(ContainerRules),
+    SetRules(Box<ContainerRules>),
     /// Waits for connections from other containers to close.
     Await(Callers),
     /// Opens a TCP connection, or sends a ping if there is no port.
@@ -82,8 +83,9 @@ pub(crate) enum Task {
     },
 }
 
-/// The gateway and the remote subnets of each of a container's networks. The first network has the default route.
-pub(crate) type ContainerRoutes = Vec<(Ipv4Addr, Vec<Ipv4Net>)>;
+/// The gateway and the remote subnets of each of a container's networks, for each IP family. The first of a family has
+/// its default route.
+pub(crate) type ContainerRoutes = Vec<(IpAddr, Vec<IpNet>)>;
 
 /// The result of an executed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +153,7 @@ async fn read_line<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T
 async fn execute(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
     let (namespace, task) = match request {
         Request::EnsureAcceptRules => return accept_rules::ensure().await.map(|()| Outcome::Done),
+        Request::EnsureIpv6AcceptRules => return accept_rules::ensure_ipv6().await.map(|()| Outcome::Done),
         Request::RemoveAcceptRules => return accept_rules::remove().await.map(|()| Outcome::Done),
         Request::FindEngineChain => {
             return Ok(if accept_rules::has_engine_chain().await? { Outcome::Done } else { Outcome::Refused });
@@ -218,14 +221,23 @@ fn open_namespace(path: &Path) -> io::Result<File> {
 
 fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
     let socket = Socket::routing()?;
-    let via = |gateway: Ipv4Addr, to: Ipv4Net| Route { to, metric: 0, next: NextHop::Gateway(gateway) };
+    // These are the kernel's default metrics, which Docker's routes have too.
+    let via = |gateway: IpAddr, to: IpNet| Route {
+        to,
+        metric: if gateway.is_ipv4() { 0 } else { 1024 },
+        next: NextHop::Gateway(gateway),
+    };
     let mut desired: BTreeSet<Route> =
         networks.iter().flat_map(|(gateway, subnets)| subnets.iter().map(|to| via(*gateway, *to))).collect();
     // Docker does not know which networks are internal, so its default route may be wrong. A default route set by a VPN
     // in the container is kept.
     let is_via_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
-    if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_via_bridge) {
-        desired.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));
+    let foreign = socket.routes()?.foreign;
+    for default in [IpNet::from(Ipv4Net::default()), Ipv6Net::default().into()] {
+        if foreign.iter().filter(|route| route.to == default).all(is_via_bridge) {
+            let mut gateways = networks.iter().map(|(gateway, _)| *gateway);
+            desired.extend(gateways.find(|gateway| default.contains(gateway)).map(|gateway| via(gateway, default)));
+        }
     }
     socket.set_routes(&desired)
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use jaco_runtime::{Engine, NetworkProblem};
 use jaco_task::SharedPass;
 use jaco_types::ClusterMeta;
@@ -47,6 +47,7 @@ pub(crate) struct Host {
     pub(crate) names: watch::Sender<Arc<NameTable>>,
     pub(crate) peers: watch::Sender<Vec<Peer>>,
     pub(crate) container_routes: watch::Sender<BTreeMap<ContainerInstance, ContainerRoutes>>,
+    pub(crate) has_ipv6: watch::Sender<bool>,
     /// The number of times that the nftables table was restored after another process modified it.
     pub(crate) repairs: watch::Sender<u64>,
 }
@@ -66,7 +67,7 @@ struct Drivers {
 struct DesiredMesh {
     /// `None` if there should be no device.
     config: Option<MeshConfig>,
-    unreachable: Vec<Ipv4Net>,
+    unreachable: Vec<IpNet>,
 }
 
 impl Host {
@@ -88,6 +89,7 @@ impl Host {
             names: watch::Sender::default(),
             peers: watch::Sender::default(),
             container_routes: watch::Sender::default(),
+            has_ipv6: watch::Sender::default(),
             repairs: watch::Sender::default(),
         }
     }
@@ -130,6 +132,7 @@ impl Host {
             return report(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
         options.resolver.publish(&names);
+        self.has_ipv6.send_if_modified(|has_ipv6| replace(has_ipv6, !rendered.policy.ipv6_ranges.is_empty()));
         let isolated = report(self.apply_firewall(drivers, rendered.policy).map_err(IsolationError::Firewall));
         // Remove the mesh if the firewall could not be applied. Otherwise, remote containers in any network could reach
         // this node's containers.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use jaco_types::{ClusterMeta, MeshPeer, ranges};
 
 use crate::netlink::Socket;
@@ -26,11 +26,15 @@ pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
 /// ranges, and ranges that overlap the cluster's. The latter come first, because the list is truncated.
 pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     let socket = Socket::routing()?;
-    let is_via_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(INTERFACE_PREFIX));
+    let ipv4 = |range| match range {
+        IpNet::V4(range) => Some(range),
+        IpNet::V6(_) => None,
+    };
     let collides =
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
     let routes = socket.routes()?;
-    let main_table = routes.foreign.into_iter().filter(|route| !is_via_bridge(route)).map(|route| route.to);
+    let main_table = routes.foreign.iter().filter(|route| route.to.addr().is_ipv4() && !is_via_bridge(&socket, route));
+    let main_table = main_table.filter_map(|route| ipv4(route.to));
     // Ignore a Tailscale route that is wider than a cluster range, because JACO's own routes in Tailscale's table take
     // precedence over it.
     let is_wider = |range: &Ipv4Net| {
@@ -38,7 +42,7 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
             .iter()
             .any(|cluster_range| range != cluster_range && range.contains(cluster_range))
     };
-    let all = main_table.chain(routes.tailscale.into_iter().filter(|range| !is_wider(range)));
+    let all = main_table.chain(routes.tailscale.iter().copied().filter_map(ipv4).filter(|range| !is_wider(range)));
     // Ignore /0 and /1 routes: many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));
     let mut found = Vec::from_iter(all.filter(is_relevant));
@@ -46,6 +50,10 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     found.dedup();
     found.truncate(MeshPeer::MAX_HOST_ROUTES);
     Ok(found)
+}
+
+pub(crate) fn is_via_bridge(socket: &Socket, route: &Route) -> bool {
+    matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(INTERFACE_PREFIX))
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ mod helper;
 mod host;
 mod interface_watch;
 mod interfaces;
+mod ipv6;
 mod local;
 mod loops;
 mod mesh;

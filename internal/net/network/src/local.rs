@@ -8,7 +8,8 @@ use ipnet::Ipv4Net;
 use jaco_runtime::engine::Container;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentRevision, DeploymentSpec, NodeId, PingResults, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
+    DeploymentRevision, DeploymentSpec, Ipv6Range, JoinedNetwork, NodeId, PingResults, ReplicaDesired, ServiceSpec,
+    Subnet, UnavailablePorts, label,
 };
 
 /// The state of this node that is not in the cluster state.
@@ -28,6 +29,8 @@ pub(crate) struct LocalState {
     pub(crate) unavailable_ports: UnavailablePorts,
     /// The subnets of the sandbox bridges.
     pub(crate) sandbox_subnets: BTreeSet<Ipv4Net>,
+    /// See [`crate::Options::serves_ipv6`].
+    pub(crate) serves_ipv6: Option<bool>,
 }
 
 impl LocalState {
@@ -105,6 +108,20 @@ pub(crate) fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
     }
+}
+
+/// Returns an IPv4 address, or the one that an IPv6 address in one of these ranges is derived from.
+pub(crate) fn ipv4_in(ranges: &BTreeSet<Ipv6Range>, address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(address) => ranges.iter().find_map(|range| range.ipv4_of(address)),
+    }
+}
+
+/// Returns the IPv6 address of the container on this node that has this IPv4 address in a network.
+pub(crate) fn ipv6_address(view: &View, node: NodeId, network: &JoinedNetwork, ipv4: Ipv4Addr) -> Option<IpAddr> {
+    let range = view.get::<Subnet>(&Subnet::key_of(&network.scope, node))?.ipv6?;
+    Some(range.container_address(network.attachment.ipv6_address, ipv4).into())
 }
 
 /// Returns the spec of a desired replica.

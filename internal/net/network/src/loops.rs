@@ -120,7 +120,11 @@ pub(crate) fn spawn(
     let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));
     components.spawn(supervisor, spec, body, async |components, wake| {
         let deletions = on_events(Events::nftables, firewall::may_remove_accept_rule, || wake.notify());
-        tokio::join!(deletions, on_change(components.shared.status.subscribe(), &wake));
+        tokio::join!(
+            deletions,
+            on_change(components.host.has_ipv6.subscribe(), &wake),
+            on_change(components.shared.status.subscribe(), &wake)
+        );
     });
     let body = paths::Pass::new(Arc::clone(shared), Arc::clone(host));
     components.spawn(supervisor, slow("network-paths"), body, async |components, wake| {

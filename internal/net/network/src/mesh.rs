@@ -24,8 +24,8 @@
 //! 2. *Alone.* While no other node has such a record, there is no device and no open port.
 //! 3. *Connected.* Every other member with a record is a peer. A peer's *ranges* (WireGuard's allowed IPs) are its mesh
 //!    address, its blocks (the parts of `ipam_pool` that it owns), and the static subnets from compose files that it
-//!    serves. Each range is routed into the device, and is accepted as a source only from this peer. A new network in a
-//!    block that the peer already owns changes nothing here.
+//!    serves, and its IPv6 subnets in the networks that this node has too. Each range is routed into the device, and is
+//!    accepted as a source only from this peer. A new IPv4 network in a block that the peer owns changes nothing here.
 //! 4. *Measured.* Pings find the largest packet that reaches each peer, which becomes the MTU of its routes. A peer
 //!    that is in contact with the leader but responds to no ping for 6 s is reported as a problem. It remains a peer,
 //!    because the path may recover at any time.
@@ -95,13 +95,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use crate::interfaces::MESH;
 use crate::netlink::Socket;
 use crate::netlink::links::Link;
 use crate::netlink::routes::{NextHop, Route};
-use config::{MTU, MeshConfig};
+use config::{MIN_IPV6_MTU, MTU, MeshConfig};
 use kernel::KernelDevice;
 use key::PrivateKey;
 use userspace::UserspaceDevice;
@@ -164,9 +164,9 @@ impl Mesh {
 
     /// Sets up the device and the routes, or removes the device if `config` is `None`. Packets for `unreachable` ranges
     /// that no peer owns are rejected, even if the device fails, so that they do not follow the default route.
-    pub(crate) fn apply(&mut self, config: Option<&MeshConfig>, unreachable: &[Ipv4Net]) -> io::Result<()> {
+    pub(crate) fn apply(&mut self, config: Option<&MeshConfig>, unreachable: &[IpNet]) -> io::Result<()> {
         let socket = Socket::routing()?;
-        let range_routes = |to: &Ipv4Net| {
+        let range_routes = |to: &IpNet| {
             [NextHop::Unreachable, NextHop::BypassTailscale].map(|next| Route {
                 to: *to,
                 metric: UNREACHABLE_METRIC,
@@ -199,6 +199,9 @@ impl Mesh {
         };
         let link = socket.link(MESH)?.ok_or(io::ErrorKind::NotFound)?;
         socket.set_address(&link, config.address)?;
+        if config.peers.iter().flat_map(|peer| &peer.ranges).any(|range| range.addr().is_ipv6()) {
+            crate::ipv6::enable_on(MESH)?;
+        }
         match &mut device {
             Device::Kernel(device) => device.set_peers(&config.peers)?,
             Device::Userspace(device) => device.set_peers(&config.peers)?,
@@ -227,7 +230,12 @@ impl Mesh {
 
 fn routes_to_peers(config: &MeshConfig, index: u32) -> impl Iterator<Item = Route> {
     config.peers.iter().flat_map(move |peer| {
-        let next = NextHop::Link { index, source: Some(config.address), mtu: Some(peer.mtu.into()) };
-        peer.ranges.iter().map(move |to| Route { to: *to, metric: MESH_METRIC, next })
+        peer.ranges.iter().map(move |to| {
+            let (source, mtu) = match to {
+                IpNet::V4(_) => (Some(config.address), peer.mtu),
+                IpNet::V6(_) => (None, peer.mtu.max(MIN_IPV6_MTU)),
+            };
+            Route { to: *to, metric: MESH_METRIC, next: NextHop::Link { index, source, mtu: Some(mtu.into()) } }
+        })
     })
 }

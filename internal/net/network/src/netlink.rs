@@ -10,7 +10,7 @@ pub(crate) mod routes;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
@@ -31,8 +31,9 @@ const KIND_BITS: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
 /// The largest datagram that the kernel sends.
 const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
-/// The IPv4 address family, as it appears in message headers.
+/// The address families, as they appear in message headers.
 pub(crate) const IPV4: u8 = libc::AF_INET as u8;
+pub(crate) const IPV6: u8 = libc::AF_INET6 as u8;
 
 /// A message attribute and its type.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +44,18 @@ pub(crate) enum Attribute {
 
 pub(crate) fn bytes(kind: u16, value: impl AsRef<[u8]>) -> Attribute {
     Attribute::Bytes(kind, value.as_ref().to_vec())
+}
+
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
+    }
+}
+
+/// Returns the family of an address, as it appears in message headers.
+pub(crate) fn family(address: IpAddr) -> u8 {
+    if address.is_ipv4() { IPV4 } else { IPV6 }
 }
 
 pub(crate) fn text(kind: u16, value: &str) -> Attribute {
@@ -116,6 +129,11 @@ impl<'a> Received<'a> {
 
     pub(crate) fn address(self) -> Option<Ipv4Addr> {
         self.array::<4>().map(Ipv4Addr::from)
+    }
+
+    /// Reads an address of either family.
+    pub(crate) fn ip(self) -> Option<IpAddr> {
+        self.array::<16>().map(IpAddr::from).or(self.address().map(IpAddr::from))
     }
 
     pub(crate) fn text(self) -> &'a str {

@@ -144,6 +144,7 @@ impl Redirector {
                     lost,
                     in_doubt: BTreeSet::new(),
                     inside: cluster_ranges,
+                    ipv6_ranges: client.zones.iter().filter_map(|zone| zone.ipv6).collect(),
                 },
             ))
         });
@@ -184,7 +185,7 @@ impl Redirector {
         let helper = &self.shared.helper;
         let cluster_id = &cluster.cluster_id;
         let set = |(instance, rules): (ContainerInstance, ContainerRules)| async move {
-            let request = Request::in_instance(cluster_id, &instance, Task::SetRules(rules.clone()));
+            let request = Request::in_instance(cluster_id, &instance, Task::SetRules(rules.clone().into()));
             helper.call(request).await.map(|_| (instance, rules))
         };
         let mut responses = stream::iter(pending).map(set).buffer_unordered(MAX_CONCURRENCY);
@@ -244,6 +245,7 @@ mod tests {
                 lost: lost.clone(),
                 in_doubt: to_probe,
                 inside: cluster_ranges,
+                ipv6_ranges: BTreeSet::new(),
             };
             let instance =
                 |id: &str| ContainerInstance { container: id.to_owned(), started_at_ms: 0, namespace: String::new() };

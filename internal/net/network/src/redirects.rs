@@ -65,7 +65,7 @@ impl Resolution {
             Some(target) => Some(Redirect::To(target.address)),
             // Drop packets only if another replica now has the address. A replica on a node that is merely unresponsive
             // is removed from DNS, but may still respond.
-            None => client.reverse(address).filter(|owner| !self.refers_to(owner)).map(|_| Redirect::Nowhere),
+            None => client.reverse(address.into()).filter(|owner| !self.refers_to(owner)).map(|_| Redirect::Nowhere),
         }
     }
 }
@@ -146,7 +146,7 @@ pub(crate) fn lost_addresses(
 ) -> BTreeSet<Ipv4Net> {
     let is_in = |blocks: &[Ipv4Net], address: &Ipv4Addr| blocks.iter().any(|block| block.contains(address));
     let is_replaced = |address: &Ipv4Addr| {
-        is_in(&names.abandoned, address) && !is_in(&names.lost, address) && client.reverse(*address).is_none()
+        is_in(&names.abandoned, address) && !is_in(&names.lost, address) && client.reverse((*address).into()).is_none()
     };
     let replaced = used.filter(is_replaced).map(Ipv4Net::from);
     names.lost.iter().copied().chain(replaced).collect()

@@ -9,7 +9,7 @@ mod zones;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jaco_state::View;
 use jaco_types::ranges::{is_strict_subnet, overlap};
 use jaco_types::{AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, Stored, Subnet};
@@ -29,7 +29,7 @@ pub(crate) struct DesiredNetwork {
     /// `None` while the node has no peer.
     pub(crate) mesh: Option<MeshConfig>,
     /// Ranges that must never follow the default route.
-    pub(crate) unreachable: Vec<Ipv4Net>,
+    pub(crate) unreachable: Vec<IpNet>,
     pub(crate) names: NameTable,
     /// The routes of each running container that has multiple networks.
     pub(crate) container_routes: BTreeMap<ContainerInstance, ContainerRoutes>,
@@ -47,11 +47,15 @@ pub(crate) fn render(
     let input = Input::read(view, cluster, node, local);
     let bridges = input.scopes.iter().map(|(scope, subnets)| {
         let remote_subnets = subnets.remote.iter().map(Ipv4Net::network).collect();
-        (scope.bridge_name(), Bridge { comment: scope.to_string(), internal: subnets.local.internal, remote_subnets })
+        let remote_ipv6_subnets =
+            subnets.local.ipv6.map(|_| subnets.remote_ipv6.values().map(Ipv6Net::network).collect());
+        let (comment, internal) = (scope.to_string(), subnets.local.internal);
+        (scope.bridge_name(), Bridge { comment, internal, remote_subnets, remote_ipv6_subnets })
     });
     let policy = Policy {
         resets_untracked: false,
         cluster_ranges: input.cluster_ranges(),
+        ipv6_ranges: input.ipv6_ranges(),
         mesh: cluster.mesh_cidr,
         dns_port,
         bridges: bridges.collect(),
@@ -63,9 +67,10 @@ pub(crate) fn render(
     let routes = local
         .containers()
         .filter_map(|container| Some((container.instance.clone()?, input.container_routes(container)?)));
+    let ipv4_ranges = [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied());
     DesiredNetwork {
         mesh: input.mesh(),
-        unreachable: [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied()).collect(),
+        unreachable: ipv4_ranges.map(IpNet::V4).chain(policy.ipv6_ranges.iter().copied().map(IpNet::V6)).collect(),
         names: names::render(&input, &policy.cluster_ranges, zones),
         container_routes: routes.collect(),
         policy,
@@ -76,9 +81,18 @@ pub(crate) fn render(
 struct ScopeSubnets<'a> {
     local: &'a Subnet,
     remote: Vec<Ipv4Net>,
+    remote_ipv6: BTreeMap<NodeId, Ipv6Net>,
 }
 
 impl ScopeSubnets<'_> {
+    fn routes(&self) -> ContainerRoutes {
+        let gateway = self.local.gateway();
+        let mut routes = vec![(gateway.into(), self.remote.iter().copied().map(IpNet::V4).collect())];
+        let remote_ipv6 = self.remote_ipv6.values().copied().map(IpNet::V6);
+        routes.extend(self.local.ipv6.map(|range| (range.address(gateway).into(), remote_ipv6.collect())));
+        routes
+    }
+
     fn contains(&self, address: Ipv4Addr) -> bool {
         self.local.cidr.contains(&address) || self.remote.iter().any(|subnet| subnet.contains(&address))
     }
@@ -100,11 +114,15 @@ impl<'a> Input<'a> {
         let (in_pool, mut fixed): (Vec<_>, Vec<_>) =
             subnets.partition(|subnet| cluster.ipam_pool.contains(&subnet.cidr));
         let own = view.on_node::<Subnet>(node);
-        let mut scopes: BTreeMap<_, _> =
-            own.map(|own| (&own.scope, ScopeSubnets { local: own, remote: Vec::new() })).collect();
+        let mut scopes: BTreeMap<_, _> = own
+            .map(|own| (&own.scope, ScopeSubnets { local: own, remote: Vec::new(), remote_ipv6: BTreeMap::new() }))
+            .collect();
         for subnet in in_pool.iter().filter(|subnet| subnet.node != node) {
             if let Some(scope) = scopes.get_mut(&subnet.scope) {
                 scope.remote.push(subnet.cidr);
+                // The ranges differ until both nodes have followed a change of the network.
+                let range = subnet.ipv6.filter(|_| subnet.ipv6 == scope.local.ipv6);
+                scope.remote_ipv6.extend(range.map(|range| (subnet.node, range.subnet(subnet.cidr))));
             }
         }
         // The host's own networks take precedence over a static subnet.
@@ -123,6 +141,16 @@ impl<'a> Input<'a> {
             [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
         cluster_ranges.extend(self.fixed.keys());
         Ipv4Net::aggregate(&cluster_ranges)
+    }
+
+    /// Returns the IPv6 ranges in which this node's networks have subnets, on any node.
+    fn ipv6_ranges(&self) -> Vec<Ipv6Net> {
+        let pool = self.cluster.ipam_pool;
+        let ranges = self.scopes.values().filter_map(|ScopeSubnets { local, .. }| match pool.contains(&local.cidr) {
+            true => local.ipv6.map(|range| range.subnet(pool)),
+            false => local.ipv6_cidr(),
+        });
+        Ipv6Net::aggregate(&ranges.collect())
     }
 
     /// Returns the parts of the cluster's ranges that this host routes elsewhere.
@@ -160,13 +188,14 @@ impl<'a> Input<'a> {
         ranges.extend(extra_subnets.into_iter().chain([record.address.into()]));
         // The host's own networks take precedence, even while the other node still has a subnet in one of them.
         ranges.retain(|range| !self.holes().any(|hole| hole.contains(range)));
+        let ipv6_ranges = self.scopes.values().filter_map(|scope| scope.remote_ipv6.get(&node));
         let mtu = self.local.mtus.get(&node).copied().unwrap_or(MTU);
         Some(Peer {
             node,
             key: key::decode(&record.public_key)?,
             endpoint: (host, record.port).into(),
             address: record.address,
-            ranges,
+            ranges: ranges.into_iter().map(IpNet::V4).chain(ipv6_ranges.copied().map(IpNet::V6)).collect(),
             mtu,
         })
     }
@@ -180,9 +209,9 @@ impl<'a> Input<'a> {
         let routes = spec.networks_of(service).into_iter().filter_map(|network| {
             let subnets = self.scopes.get(&network.scope)?;
             let address = (*container.addresses.get(&network.scope.engine_name())?)?;
-            subnets.local.cidr.contains(&address).then(|| (subnets.local.gateway(), subnets.remote.clone()))
+            subnets.local.cidr.contains(&address).then(|| subnets.routes())
         });
-        Some(routes.collect())
+        Some(routes.flatten().collect())
     }
 }
 

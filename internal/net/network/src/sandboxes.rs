@@ -66,7 +66,7 @@ fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
         );
         addresses.extend(&node.public_addresses);
     }
-    addresses.extend(view.list::<jaco_types::FloatingIp>().filter_map(|ip| crate::tcp_sockets::as_ipv4(ip.address)));
+    addresses.extend(view.list::<jaco_types::FloatingIp>().filter_map(|ip| crate::local::ipv4(ip.address)));
     addresses
 }
 
@@ -107,7 +107,7 @@ async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str)
     let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
     let labels = BTreeMap::from([(label::SANDBOX_CLUSTER_ID.to_owned(), cluster.cluster_id.clone())]);
     let gateway = ranges::first_host(subnet);
-    engine.create_network(NewNetwork { name: name.to_owned(), labels, options, subnet, gateway }).await?;
+    engine.create_network(NewNetwork { name: name.to_owned(), labels, options, subnet, gateway, ipv6: None }).await?;
     list(shared, cluster).await?;
     Ok(gateway)
 }

@@ -32,6 +32,8 @@ pub struct Options {
     pub mesh_port: u16,
     /// Whether the userspace device uses segmentation offload.
     pub mesh_offload: bool,
+    /// Whether published ports are open over IPv6; `None` uses the cluster's default.
+    pub serves_ipv6: Option<bool>,
     /// The port on which the resolver listens.
     pub dns_port: u16,
     /// Binds that port for the resolver, unless it is bound already.
@@ -56,7 +58,8 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
-        let (local, status, has_tried_accept_rules) = Default::default();
+        let local = watch::Sender::new(LocalState { serves_ipv6: options.serves_ipv6, ..LocalState::default() });
+        let (status, has_tried_accept_rules) = Default::default();
         Shared { options, helper, local, status, has_tried_accept_rules }
     }
 

@@ -1,7 +1,7 @@
 //! Lists the TCP sockets in the calling thread's network namespace.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
@@ -19,8 +19,7 @@ pub(crate) enum State {
 pub(crate) struct TcpSocket {
     pub(crate) local_ip: IpAddr,
     pub(crate) port: u16,
-    /// `None` for an IPv6 address.
-    pub(crate) remote: Option<SocketAddrV4>,
+    pub(crate) remote: SocketAddr,
     pub(crate) state: State,
 }
 
@@ -53,15 +52,8 @@ fn read_socket(line: &str) -> Option<TcpSocket> {
         "0A" => State::Listening,
         _ => State::Other,
     };
-    let remote = as_ipv4(remote).map(|remote| SocketAddrV4::new(remote, remote_port));
+    let remote = SocketAddr::new(remote, remote_port);
     Some(TcpSocket { local_ip: address, port, remote, state })
-}
-
-pub(crate) fn as_ipv4(address: IpAddr) -> Option<Ipv4Addr> {
-    match address {
-        IpAddr::V4(address) => Some(address),
-        IpAddr::V6(_) => None,
-    }
 }
 
 fn read_endpoint(text: &str) -> Option<(IpAddr, u16)> {

@@ -31,6 +31,14 @@ pub(crate) fn fixed_network(subnet: &str) -> NetworkSpec {
     NetworkSpec { fixed: Some(fixed), ..NetworkSpec::default() }
 }
 
+/// Returns the deployment `shop`, whose default network has the IPv6 range `fd00::/64`.
+pub(crate) fn dual_stack_shop(web: ServiceSpec) -> DeploymentSpec {
+    let mut spec = jaco_testkit::deployment_spec("shop", [("web", web)]);
+    let ipv6 = Some(Ipv6Range("fd00::/64".parse().unwrap()));
+    spec.networks.insert(scope("shop/default").network, NetworkSpec { ipv6, ..NetworkSpec::default() });
+    spec
+}
+
 /// Returns a service whose container has the settings in this JSON.
 pub(crate) fn service(replicas: u32, container: &str) -> ServiceSpec {
     ServiceSpec { container: serde_json::from_str(container).unwrap(), ..jaco_testkit::service("image", replicas) }
@@ -154,6 +162,7 @@ impl TestCluster {
             helper_socket: dir.join("none"),
             mesh_port: 51820,
             mesh_offload: true,
+            serves_ipv6: None,
             dns_port: 653,
             bind_dns: Box::new(|| Ok(())),
             resolver: Default::default(),

@@ -23,8 +23,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use jaco_types::{
-    ContainerSpec, DeploymentSpec, Healthcheck, MAX_EXPOSED_PORTS, NetworkMode, ReplicaDesired, ServiceName,
-    ServiceSpec, label,
+    ContainerSpec, DeploymentSpec, Healthcheck, Ipv6Range, MAX_EXPOSED_PORTS, NetworkAttachment, NetworkMode,
+    ReplicaDesired, ServiceName, ServiceSpec, label,
 };
 
 use crate::engine::{ApiVersion, Endpoint, HealthCheck, NewContainer};
@@ -282,7 +282,8 @@ type NamedEndpoint = (String, Endpoint);
 fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoint>) {
     let mut named = input.deployment.networks_of(input.service).into_iter().map(|network| {
         let address = network.attachment.ipv4_address.or(input.addressing.addresses.get(&network.key).copied());
-        (network.scope.engine_name(), endpoint(input.desired.service.as_str(), &network.attachment.aliases, address))
+        let ipv6 = input.addressing.ipv6.get(&network.key).copied();
+        (network.scope.engine_name(), endpoint(input.desired.service.as_str(), &network.attachment, address, ipv6))
     });
     let first = named.next();
     (first, named.collect())
@@ -290,7 +291,13 @@ fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoin
 
 /// Returns a container's settings for one network. The aliases are for processes that query Docker's embedded DNS at
 /// 127.0.0.11, which only resolves containers on this node.
-pub fn endpoint(service: &str, aliases: &[String], address: Option<Ipv4Addr>) -> Endpoint {
-    let aliases: BTreeSet<String> = aliases.iter().cloned().chain([service.to_owned()]).collect();
-    Endpoint { aliases: aliases.into_iter().collect(), address }
+pub fn endpoint(
+    service: &str,
+    attachment: &NetworkAttachment,
+    address: Option<Ipv4Addr>,
+    ipv6: Option<Ipv6Range>,
+) -> Endpoint {
+    let aliases: BTreeSet<String> = attachment.aliases.iter().cloned().chain([service.to_owned()]).collect();
+    let ipv6_address = ipv6.zip(address).map(|(range, ipv4)| range.container_address(attachment.ipv6_address, ipv4));
+    Endpoint { aliases: aliases.into_iter().collect(), address, ipv6_address }
 }

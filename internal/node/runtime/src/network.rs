@@ -40,6 +40,8 @@ pub trait Networks: Send + Sync + 'static {
 pub struct Addressing {
     /// The container's IP address in each network.
     pub addresses: BTreeMap<NetworkName, Ipv4Addr>,
+    /// The range of each network that has IPv6.
+    pub ipv6: BTreeMap<NetworkName, jaco_types::Ipv6Range>,
     /// The host path of the file to mount as `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
     /// The address of the cluster's DNS resolver in the container's first network.

@@ -46,6 +46,7 @@ pub(super) fn build(
         helper_socket: config.helper_socket(),
         mesh_port: config.wg_port,
         mesh_offload: config.mesh_offload,
+        serves_ipv6: config.ipv6,
         dns_port,
         bind_dns: Box::new(move || sockets.bind_dns(dns_port)),
         resolver: frontend.resolver.clone(),

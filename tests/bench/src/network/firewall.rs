@@ -65,6 +65,7 @@ fn policy(networks: u32) -> anyhow::Result<Policy> {
         resets_untracked: false,
         sandboxes: Default::default(),
         cluster_ranges: vec!["10.244.0.0/16".parse()?],
+        ipv6_ranges: Vec::new(),
         mesh: "10.99.0.0/24".parse()?,
         dns_port: 653,
         bridges,

@@ -183,7 +183,8 @@ mod tests {
         let labels = BTreeMap::from([("of".to_owned(), "us".to_owned())]);
         let (subnet, gateway) = ("10.244.0.0/26".parse().unwrap(), "10.244.0.1".parse().unwrap());
         let name = "net".to_owned();
-        let network = NewNetwork { name, labels: labels.clone(), options: BTreeMap::new(), subnet, gateway };
+        let network =
+            NewNetwork { name, labels: labels.clone(), options: BTreeMap::new(), subnet, gateway, ipv6: None };
         engine.create_network(network).await.unwrap();
         assert_eq!(engine.network("net").await.unwrap().unwrap().subnet, Some(subnet));
         assert_eq!(engine.networks("of", "us").await.unwrap().len(), 1);

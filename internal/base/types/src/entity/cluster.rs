@@ -273,6 +273,11 @@ pub const CPUS: &str = "cpus";
 pub const MEMORY: &str = "memory";
 
 impl Node {
+    /// Whether the node is known to have this address. Its other private addresses are not recorded.
+    pub fn has_address(&self, address: std::net::IpAddr) -> bool {
+        self.address.parse() == Ok(address) || self.public_addresses.iter().any(|own| address == *own)
+    }
+
     /// Maximum number of [`Self::public_addresses`].
     pub const MAX_PUBLIC_ADDRESSES: usize = 256;
     /// Maximum number of generic resources of a node or a service.

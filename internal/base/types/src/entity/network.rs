@@ -2,11 +2,12 @@
 
 use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::name::{NetworkName, NodeId};
 use crate::scope::NetworkScope;
+use crate::spec::Ipv6Range;
 use crate::spec::serde_help::is_default;
 
 /// A node's WireGuard peer in the mesh. The address is the record key, so it is unique among nodes.
@@ -69,6 +70,9 @@ pub struct Subnet {
     /// spec is deleted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub internal: bool,
+    /// The network's IPv6 range, if it has one. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ipv6: Option<Ipv6Range>,
 }
 
 impl Subnet {
@@ -77,12 +81,18 @@ impl Subnet {
 
     /// Creates the subnet for a network that is not internal and has no static gateway.
     pub fn new(scope: NetworkScope, node: NodeId, cidr: Ipv4Net) -> Self {
-        Subnet { scope, node, cidr, fixed_gateway: None, internal: false }
+        Subnet { scope, node, cidr, fixed_gateway: None, internal: false, ipv6: None }
     }
 
     /// Returns the bridge address: the first host address in the range, unless the compose file sets it.
     pub fn gateway(&self) -> Ipv4Addr {
         self.fixed_gateway.unwrap_or_else(|| crate::ranges::first_host(self.cidr))
+    }
+
+    /// Returns the bridge's IPv6 subnet. A network with static subnets is on one node, which gets its whole range.
+    pub fn ipv6_cidr(&self) -> Option<Ipv6Net> {
+        let is_whole = |range| self.fixed_gateway.is_some() && range != Ipv6Range::DEFAULT;
+        self.ipv6.map(|range| if is_whole(range) { range.0 } else { range.subnet(self.cidr) })
     }
 }
 
@@ -91,4 +101,7 @@ impl Subnet {
 pub struct ExternalNetwork {
     /// Name.
     pub name: NetworkName,
+    /// Whether it has IPv6. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ipv6: bool,
 }

@@ -269,6 +269,9 @@ pub struct NetworkAttachment {
     /// A copy of [`super::NetworkSpec::external`], so that changing it recreates the container.
     #[serde(skip_serializing_if = "is_default")]
     pub external: Option<NetworkName>,
+    /// A copy of [`super::NetworkSpec::ipv6`], so that changing it is a rollout, which can fail and roll back.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ipv6: Option<super::Ipv6Range>,
 }
 
 /// A host device in the container.

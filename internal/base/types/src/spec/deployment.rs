@@ -102,6 +102,14 @@ impl DeploymentSpec {
         explicit.unwrap_or_else(|| format!("{}_{key}", self.name))
     }
 
+    /// Returns the key and the Compose name of each network that an external network of that name would replace. An
+    /// external network cannot be internal or have static addresses.
+    pub fn shareable_networks(&self) -> impl Iterator<Item = (&NetworkName, String)> {
+        let is_shareable = |own: &NetworkSpec| own.external.is_none() && !own.internal && own.fixed.is_none();
+        let shareable = self.networks.iter().filter(move |(_, own)| self.is_compose_up && is_shareable(own));
+        shareable.map(|(key, _)| (key, self.compose_network_name(key)))
+    }
+
     /// Returns the static subnets of the networks that a service joins.
     pub fn fixed_subnets_of<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = ipnet::Ipv4Net> {
         service.container.networks.keys().filter_map(|key| Some(self.networks.get(key)?.fixed?.subnet))

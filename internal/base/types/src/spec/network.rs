@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use super::ipv6::Ipv6Range;
 use super::serde_help::is_default;
 use crate::name::NetworkName;
 
@@ -25,9 +26,20 @@ pub struct NetworkSpec {
     /// The static subnet from `ipam`. Such a network exists on only one node.
     #[serde(skip_serializing_if = "is_default")]
     pub fixed: Option<FixedSubnet>,
+    /// The IPv6 range, if the network sets `enable_ipv6`. Since feature level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ipv6: Option<Ipv6Range>,
     /// The user's labels.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
+}
+
+impl NetworkSpec {
+    /// Gives up the static subnets, which only one deployment can have. Returns whether there were any.
+    pub fn remove_fixed_subnets(&mut self) -> bool {
+        self.ipv6 = self.ipv6.map(|_| Ipv6Range::DEFAULT);
+        self.fixed.take().is_some()
+    }
 }
 
 /// A network's static addresses from the compose file.

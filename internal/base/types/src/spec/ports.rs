@@ -1,6 +1,6 @@
 //! Defines published ports.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
@@ -93,19 +93,6 @@ impl PortBinding {
     /// Returns the text that follows the first host port in keys and messages.
     pub fn range_suffix(&self) -> String {
         self.last_port.map(|last| format!("-{last}")).unwrap_or_default()
-    }
-
-    /// Returns the addresses on which the proxy listens, none for all, or `None` if it does not listen.
-    pub fn listen_addresses(&self) -> Option<Vec<IpAddr>> {
-        match self.forwarding {
-            Forwarding::Proxy | Forwarding::Direct => Some(self.addresses.clone()),
-            Forwarding::DirectOnly if self.last_port.is_some() => None,
-            Forwarding::DirectOnly if self.addresses.is_empty() => Some(vec![Ipv4Addr::LOCALHOST.into()]),
-            Forwarding::DirectOnly => {
-                let loopback = Vec::from_iter(self.addresses.iter().copied().filter(IpAddr::is_loopback));
-                (!loopback.is_empty()).then_some(loopback)
-            }
-        }
     }
 
     /// Whether only clients on the node itself can connect.

@@ -14,19 +14,20 @@ pub(crate) enum NetworkError {
     TooMany { limit: usize },
     #[error("external network {0:?} not found; run `jaco network list` to list external networks")]
     NotFound(NetworkName),
-    #[error(
-        "external network {0:?} not found; an admin must create it with `jaco network create {0}`, and every \
-         deployment that shares it must declare it with `external: true`; a deployment's own networks cannot be \
-         shared"
-    )]
+    #[error("external network {0:?} not found; an admin must create it with `jaco network create {0}`")]
     NotCreated(NetworkName),
+    #[error(
+        "network {network:?} is private to deployment {owner:?}; to share it, run `jaco network create {network}`, and \
+         apply both deployments"
+    )]
+    NotShared { network: NetworkName, owner: DeploymentName },
     #[error(
         "network {network:?} is in use by deployment {user:?}; remove it from that deployment's compose file, or \
          delete the deployment"
     )]
     InUse { network: NetworkName, user: DeploymentName },
     #[error(
-        "service {0:?} sets `ipv4_address` and has more than one replica; remove the address, or set `replicas: 1`"
+        "service {0:?} has a static address and has more than one replica; remove the address, or set `replicas: 1`"
     )]
     StaticAddressWithReplicas(ServiceName),
     #[error("a deployment can have at most {limit} network aliases; remove some of them")]
@@ -35,7 +36,7 @@ pub(crate) enum NetworkError {
         "network {scope} would use the bridge name {bridge}, which another network already uses; rename the network"
     )]
     BridgeTaken { scope: NetworkScope, bridge: String },
-    #[error("subnet {subnet} overlaps {range}, {owner}; choose a different subnet, or remove `ipam`")]
+    #[error("subnet {subnet} overlaps {range}, {owner}; {}", owner.advice())]
     Overlap { network: NetworkName, subnet: Ipv4Net, range: Ipv4Net, owner: RangeOwner },
     #[error(
         "service {service:?} is global, but network {network:?} has an `ipam` subnet and therefore exists on only \
@@ -63,6 +64,20 @@ pub(crate) enum RangeOwner {
     Host(Hostname),
 }
 
+impl RangeOwner {
+    fn advice(&self) -> &'static str {
+        match self {
+            RangeOwner::Pool | RangeOwner::Mesh | RangeOwner::Deployment(_) => {
+                "choose a different subnet, or remove `ipam`"
+            }
+            RangeOwner::Host(_) => {
+                "if Docker Compose created it for this project, stop the project and run `docker network rm`; \
+                 otherwise, choose a different subnet, or remove `ipam`"
+            }
+        }
+    }
+}
+
 impl From<NetworkError> for UserError {
     fn from(error: NetworkError) -> Self {
         let with_code = |code| UserError::new(code, error.to_string());
@@ -72,9 +87,9 @@ impl From<NetworkError> for UserError {
             }
             NetworkError::Exists(network) => with_code(ErrorCode::NameConflict).with("network", network),
             NetworkError::TooMany { .. } => with_code(ErrorCode::RequestTooLarge),
-            NetworkError::NotFound(network) | NetworkError::NotCreated(network) => {
-                with_code(ErrorCode::UnknownNetwork).with("network", network)
-            }
+            NetworkError::NotFound(network)
+            | NetworkError::NotCreated(network)
+            | NetworkError::NotShared { network, .. } => with_code(ErrorCode::UnknownNetwork).with("network", network),
             NetworkError::InUse { network, user } => {
                 with_code(ErrorCode::NameConflict).with("network", network).with("owner", user)
             }

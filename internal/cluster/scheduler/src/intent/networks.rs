@@ -21,8 +21,11 @@ const MAX_ALIASES: usize = 2000;
 /// Creates an external network.
 ///
 /// Errors: `name_conflict`, `validation_failed`, `request_too_large`, and `version_incompatible` during an upgrade.
-pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
-    require_mesh(view, MissingFeature::ExternalNetworks)?;
+pub fn create_network(view: &View, name: &NetworkName, ipv6: bool, actor: &str) -> Result<Transaction, UserError> {
+    let cluster = require_mesh(view, MissingFeature::ExternalNetworks)?;
+    if ipv6 && !cluster.has_compose_up() {
+        return Err(MissingFeature::Ipv6Networks.into());
+    }
     if !name.as_str().starts_with(|first: char| first.is_ascii_alphanumeric()) {
         return Err(NetworkError::BadFirstCharacter(name.clone()).into());
     }
@@ -34,7 +37,7 @@ pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
     }
     check_bridge_names(view, [NetworkScope::external(name)].into_iter())?;
     let mut transaction = Transaction::new(actor);
-    transaction.check_absent::<ExternalNetwork>(name.as_str()).put(ExternalNetwork { name: name.clone() });
+    transaction.check_absent::<ExternalNetwork>(name.as_str()).put(ExternalNetwork { name: name.clone(), ipv6 });
     transaction.audit("network_create", [("network", name.as_str())]);
     Ok(transaction)
 }
@@ -65,14 +68,16 @@ pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &Deploymen
         if service.keep_client_address || attachments().any(|network| network.gw_priority != 0) {
             require_mesh(view, MissingFeature::ClientAddresses)?;
         }
-        if service.replicas > 1 && attachments().any(|network| network.ipv4_address.is_some()) {
+        if service.replicas > 1
+            && attachments().any(|network| network.ipv4_address.is_some() || network.ipv6_address.is_some())
+        {
             return Err(NetworkError::StaticAddressWithReplicas(name.clone()).into());
         }
     }
     for (key, network) in &spec.networks {
         if let Some(name) = &network.external {
             let version = view.version::<ExternalNetwork>(name.as_str());
-            let version = version.ok_or_else(|| NetworkError::NotCreated(name.clone()))?;
+            let version = version.ok_or_else(|| not_created(view, name))?;
             transaction.check_version::<ExternalNetwork>(name.as_str(), version);
         }
         if let Some(fixed) = network.fixed {
@@ -82,6 +87,15 @@ pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &Deploymen
         }
     }
     Ok(())
+}
+
+/// Under Docker Compose, one project often creates the network that the others declare as external.
+fn not_created(view: &View, name: &NetworkName) -> NetworkError {
+    let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    match specs.find(|spec| spec.shareable_networks().any(|(_, own)| own == name.as_str())) {
+        Some(spec) => NetworkError::NotShared { network: name.clone(), owner: spec.name.clone() },
+        None => NetworkError::NotCreated(name.clone()),
+    }
 }
 
 fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {

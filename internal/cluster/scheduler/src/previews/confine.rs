@@ -190,7 +190,7 @@ fn isolate_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, notes: &mut
                 notes.push(format!("network {key} is replaced with a private network"));
             }
         }
-        if network.fixed.take().is_some() {
+        if network.remove_fixed_subnets() {
             notes.push(format!("fixed addresses of network {key} are omitted"));
         }
     }

@@ -238,7 +238,7 @@ fn isolated_spec(original: &DeploymentSpec, name: &DeploymentName) -> Result<Dep
     spec.remove_sandbox_templates();
     for network in spec.networks.values_mut() {
         network.external = None;
-        network.fixed = None;
+        network.remove_fixed_subnets();
     }
     for volume in spec.volumes.values_mut() {
         // A name with placeholders gives each replica its own volume, in the second deployment too.

@@ -34,6 +34,7 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
             host: hostname(view, subnet.node),
             subnet: subnet.cidr.to_string(),
             gateway: subnet.gateway().to_string(),
+            ipv6_subnet: subnet.ipv6_cidr().map(|cidr| cidr.to_string()).unwrap_or_default(),
             replicas,
         });
     }

@@ -28,7 +28,7 @@ pub(super) fn complete(
                 !is_ingress && port.binding.last_port.is_none() && options.daemon_ports.contains(&port.host);
             let reason = match &port.binding.addresses[..] {
                 [] => return true,
-                _ if is_reserved || (is_ingress && port.binding.is_loopback()) => "JACO itself listens on that port",
+                _ if is_reserved => "JACO itself listens on that port",
                 _ if !taken.insert(key(port)) => "another entry has the same host port",
                 _ => return true,
             };
@@ -45,7 +45,8 @@ pub(super) fn complete(
 fn forwarding(port: &Port, container: &ContainerSpec, keep_client_address: Option<bool>) -> Forwarding {
     let is_tcp = port.protocol == Protocol::Tcp;
     // The ingress cannot share its listeners for one address only.
-    let is_bound_ingress_port = is_ingress_port(port.protocol, port.host) && !port.binding.addresses.is_empty();
+    let is_bound_ingress_port =
+        is_ingress_port(port.protocol, port.host) && !port.binding.addresses.is_empty() && !port.binding.is_loopback();
     let has_proxy_protocol = is_tcp && container.label_selects_port(PROXY_PROTOCOL_LABEL, port.target);
     if port.binding.last_port.is_some() || is_bound_ingress_port {
         Forwarding::DirectOnly

@@ -135,12 +135,15 @@ fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOv
         // A wide range leaves out the ports that have another use.
         for port in entry.draft.ports.iter().filter(|port| port.binding.last_port.is_none()) {
             let label = format!("{}/{}", port.host, port.protocol.as_str());
-            if is_ingress_port(port.protocol, port.host) && !port.binding.addresses.is_empty() {
+            if is_ingress_port(port.protocol, port.host)
+                && !port.binding.addresses.is_empty()
+                && !port.binding.is_loopback()
+            {
                 let message = "on this address, the service receives all traffic for this port, even that of routes";
                 report.note("ports.ingress_address", &port.position, message);
             } else if is_ingress_port(port.protocol, port.host) {
-                let message = "host ports 80 and 443 are shared with the ingress; the service receives the traffic \
-                               for every domain that has no route";
+                let message = "host ports 80 and 443 are shared with the ingress; the service receives only the \
+                               traffic that matches no route";
                 report.note("ports.ingress", &port.position, message);
             } else if options.daemon_ports.contains(&port.host) && !matches!(port.host, HTTP_PORT | HTTPS_PORT) {
                 let message = format!("host port {label} is reserved by JACO; publish a different port");

@@ -44,6 +44,11 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
                 attachment.gw_priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default()
             }
             "ipv4_address" => attachment.ipv4_address = super::ipam::parse_as(report, &value, "an IPv4 address"),
+            "ipv6_address" if value.is_unset() => {}
+            "ipv6_address" if !report.is_compose_up => {
+                report.warn("networks.ipv6_address", &value, super::ipam::NO_IPV6)
+            }
+            "ipv6_address" => attachment.ipv6_address = super::ipam::parse_as(report, &value, "an IPv6 address"),
             _ => driver_options(report, &value, "networks.driver_opts"),
         }
     }

@@ -104,6 +104,12 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, expose: &mut Expo
 
 fn publish(report: &mut Report<'_>, item: &Field<'_>, entry: &PortEntry, ports: &mut Vec<Port>, expose: &mut Exposed) {
     let address = entry.address.parse().ok().filter(|address: &IpAddr| !address.is_unspecified());
+    if report.is_compose_up
+        && entry.host.is_some()
+        && entry.address.parse().is_ok_and(|own: IpAddr| own.is_unspecified())
+    {
+        report.inform("ports.wildcard", item, "a port on `0.0.0.0` or `::` is open over both IPv4 and IPv6");
+    }
     let Some(host) = &entry.host else {
         report.note(
             "ports.container_only",

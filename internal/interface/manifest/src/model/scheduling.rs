@@ -99,7 +99,10 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     // Remove the service's names. If the job kept the hostname or an alias, the service's DNS name would resolve to the
     // job's container.
     (container.container_name, container.hostname, container.hooks, container.probe) = Default::default();
-    container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
+    container
+        .networks
+        .values_mut()
+        .for_each(|network| (network.ipv4_address, network.ipv6_address, network.aliases) = Default::default());
     (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
         Default::default();
     service.depends_on.remove(&entry.name);

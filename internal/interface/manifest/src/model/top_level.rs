@@ -71,7 +71,7 @@ pub(crate) fn networks(
 fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (NetworkSpec, Option<String>) {
     let mut spec = NetworkSpec::default();
     let mut name = None;
-    let mut is_external = false;
+    let (mut is_external, mut has_ipv6, mut ipv6_subnet) = (false, false, None);
     for (key, value) in report.supported_fields(field, &keys::NETWORK) {
         match key {
             "driver" => network_driver(report, &value),
@@ -82,7 +82,10 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
                 }
             }
             "internal" => spec.internal = read::boolean(report, &value).unwrap_or_default(),
-            "ipam" => spec.fixed = ipam::read(report, &value),
+            "enable_ipv6" if value.is_unset() => {}
+            "enable_ipv6" if !report.is_compose_up => report.warn("network.enable_ipv6", &value, ipam::NO_IPV6),
+            "enable_ipv6" => has_ipv6 = read::boolean(report, &value).unwrap_or_default(),
+            "ipam" => (spec.fixed, ipv6_subnet) = ipam::read(report, &value),
             "labels" => spec.labels = read::string_map(report, &value),
             // The legacy syntax is `external: {name: …}`.
             "external" if matches!(value.node.value, crate::Value::Map(_)) => {
@@ -96,9 +99,15 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
         }
     }
     if !is_external {
+        spec.ipv6 = ipam::ipv6_range(report, field, has_ipv6, ipv6_subnet);
         if let Some((_, name_field)) = &name {
-            let text = "a network's `name` does not share it with other deployments; create a shared network with \
-                        `jaco network create`, and declare it as `external`";
+            let text = match report.is_compose_up && !spec.internal && spec.fixed.is_none() {
+                true => "a network's `name` shares it with other deployments if `jaco network create` has created it",
+                false => {
+                    "a network's `name` does not share it with other deployments; create a shared network with \
+                          `jaco network create`, and declare it as `external`"
+                }
+            };
             report.note("network.name", name_field, text);
         }
         let name = name.map(|(name, _)| name);
@@ -106,6 +115,10 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
     }
     if spec.internal || spec.fixed.is_some() {
         report.invalid(field, "an external network cannot set `internal` or `ipam`; remove those keys or `external`");
+    }
+    if has_ipv6 {
+        let text = "an external network has IPv6 only if it was created with `jaco network create --ipv6`";
+        report.note("network.enable_ipv6", field, text);
     }
     let name = name.map_or_else(|| key.to_string(), |(name, _)| name);
     (NetworkSpec { external: read::network_name(report, field, &name), ..NetworkSpec::default() }, Some(name))

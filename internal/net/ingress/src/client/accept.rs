@@ -94,6 +94,7 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     }
     let remote = Remote {
         addresses: Addresses { client, server },
+        local_ip: server.ip(),
         scheme,
         is_trusted: worker.shared.is_trusted_proxy(client.ip()),
         guard,

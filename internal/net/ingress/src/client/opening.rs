@@ -27,6 +27,8 @@ const READ_BYTES: usize = 2048;
 /// The remote end of a connection.
 pub(crate) struct Remote {
     pub(crate) addresses: Addresses,
+    /// The node's address that accepted the connection. Unlike `addresses`, a PROXY header does not change it.
+    pub(crate) local_ip: std::net::IpAddr,
     pub(crate) scheme: Scheme,
     /// Whether it is a trusted proxy, whose `X-Forwarded-*` headers are honored.
     pub(crate) is_trusted: bool,
@@ -72,7 +74,7 @@ async fn open_tls(worker: &Worker, mut stream: PushbackStream, remote: &mut Remo
         .as_ref()
         .ok()
         .map(|hello| hello.server_name().unwrap_or_else(|| remote.addresses.server.ip().to_canonical().to_string()));
-    let target = shared.table.load().tls_target(name.as_deref());
+    let target = shared.table.load().tls_target(name.as_deref(), remote.local_ip);
     let acceptor = match target {
         TlsTarget::Passthrough(route) => {
             stream.put_back(&buffer);

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use jaco_types::Protocol;
+use jaco_types::{Forwarding, Protocol};
 use socket2::{SockRef, Type};
 
 use super::port::PortKey;
@@ -45,10 +45,11 @@ pub enum PortSocket {
 }
 
 impl PortSocket {
-    /// Binds `address`. If it is the dual-stack wildcard and cannot be bound, falls back to IPv4 only, because another
-    /// process may be using the port on IPv6.
-    pub(super) fn bind_with_fallback(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
+    /// Binds `address`. If it is the dual-stack wildcard and cannot be bound, falls back to IPv4 only. Another process
+    /// may keep the port on IPv6, unless the kernel forwards the port and would take that process's traffic.
+    pub(super) fn bind_with_fallback(key: PortKey, address: IpAddr, forwarding: Forwarding) -> io::Result<PortSocket> {
         match PortSocket::bind(key, address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && forwarding != Forwarding::Proxy => Err(error),
             Err(_) if address == Ipv6Addr::UNSPECIFIED => PortSocket::bind(key, Ipv4Addr::UNSPECIFIED.into()),
             result => result,
         }

@@ -45,8 +45,5 @@ pub(super) fn report(routed: &Routed<'_>, failure: Failure<'_>) {
 /// later table.
 fn last_container(routed: &Routed<'_>) -> Option<String> {
     let id = routed.last_upstream.load(Relaxed);
-    routed.route.upstreams.container_of(id).or_else(|| {
-        let (route, _path) = routed.destination.route(&routed.client.worker.shared.table.load()).ok()?;
-        route.upstreams.container_of(id)
-    })
+    routed.route.upstreams.container_of(id).or_else(|| routed.current_route().ok()?.upstreams.container_of(id))
 }

@@ -157,7 +157,7 @@ impl<'a> Outbound<'a> {
     /// Reloads the replicas from the current table. The request passed only the checks of its own route, so it never
     /// switches to another route.
     fn reload(&mut self) -> Result<(), Rejection> {
-        let (route, _path) = self.routed.destination.route(&self.routed.client.worker.shared.table.load())?;
+        let route = self.routed.current_route()?;
         if route.state.name != self.routed.route.state.name {
             return Err(Rejection::NoReplica);
         }

@@ -29,6 +29,14 @@ pub(super) struct Routed<'a> {
     pub(super) last_upstream: std::sync::atomic::AtomicU64,
 }
 
+impl Routed<'_> {
+    /// Looks the request up again, in the current table.
+    pub(super) fn current_route(&self) -> Result<Arc<LiveRoute>, Rejection> {
+        let table = self.client.worker.shared.table.load();
+        Ok(self.destination.route(&table, self.client.remote.local_ip)?.0)
+    }
+}
+
 /// The scheme, host and target of a request.
 pub(super) struct Destination {
     /// The listener on which the request arrived.
@@ -70,7 +78,7 @@ impl Destination {
     }
 
     /// Returns the route, and the path and query to send to its replicas.
-    pub(super) fn route(&self, table: &LiveTable) -> Result<(Arc<LiveRoute>, PathAndQuery), Rejection> {
+    pub(super) fn route(&self, table: &LiveTable, server: IpAddr) -> Result<(Arc<LiveRoute>, PathAndQuery), Rejection> {
         let found = table.router.find_target(self.host(), &self.target);
         match (self.scheme, found) {
             (scheme, Some((found, path))) if scheme == Scheme::Http || found.value.tls.needs_certificate() => {
@@ -78,11 +86,11 @@ impl Destination {
                 Ok((Arc::clone(found.value), without_prefix(path, found.strip)?))
             }
             (Scheme::Http, _) => {
-                let fallback = table.http_fallback.clone().ok_or(Rejection::NoRoute)?;
+                let fallback = table.fallback(HTTP_PORT, server).ok_or(Rejection::NoRoute)?;
                 let path = self.forwarded_target(table, &fallback, &self.target.normalized).clone();
                 Ok((fallback, path))
             }
-            (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
+            (Scheme::Https, _) => Err(match table.tls_target(Some(self.host()), server) {
                 // Browsers reuse a connection for every name in its certificate. This response makes them open a new
                 // one.
                 TlsTarget::Passthrough(_) => Rejection::Misdirected,

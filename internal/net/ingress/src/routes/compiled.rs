@@ -1,6 +1,7 @@
 //! Compiles a [`Table`] for lookups: indexes its hosts, and reuses the known upstreams.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -32,14 +33,13 @@ pub(crate) struct LiveTable {
     /// The domain of the dashboard.
     pub(crate) dashboard: Option<String>,
     /// The service that publishes port 80. It receives the plain HTTP requests that match no route.
-    pub(crate) http_fallback: Option<Arc<LiveRoute>>,
+    http_fallback: Option<Arc<LiveRoute>>,
     /// The service that publishes port 443. It receives the connections for server names without a route.
-    pub(crate) https_fallback: Option<Arc<LiveRoute>>,
+    https_fallback: Option<Arc<LiveRoute>>,
     /// The responses to pending HTTP-01 challenges, by token.
     pub(crate) challenges: HashMap<String, Bytes>,
     pub(crate) ports: BTreeMap<(Protocol, u16), Arc<UpstreamSet>>,
-    /// The addresses of the ports that do not listen on all.
-    pub(crate) port_addresses: BTreeMap<(Protocol, u16), Vec<std::net::IpAddr>>,
+    pub(crate) port_addresses: BTreeMap<(Protocol, u16), super::table::PortAddresses>,
 }
 
 /// Where a TLS connection is terminated.
@@ -54,9 +54,18 @@ pub(crate) enum TlsTarget {
 }
 
 impl LiveTable {
-    pub(crate) fn tls_target(&self, server_name: Option<&str>) -> TlsTarget {
+    pub(crate) fn tls_target(&self, server_name: Option<&str>, server: IpAddr) -> TlsTarget {
         let routed = server_name.and_then(|name| self.server_names.find(name, "/")).map(|found| found.value.clone());
-        routed.or_else(|| self.https_fallback.clone().map(TlsTarget::Passthrough)).unwrap_or(TlsTarget::NoCertificate)
+        routed
+            .or_else(|| self.fallback(HTTPS_PORT, server).map(TlsTarget::Passthrough))
+            .unwrap_or(TlsTarget::NoCertificate)
+    }
+
+    /// Returns the service that publishes port 80 or 443 on the address that a client has connected to.
+    pub(crate) fn fallback(&self, port: u16, server: IpAddr) -> Option<Arc<LiveRoute>> {
+        let served = self.port_addresses.get(&(Protocol::Tcp, port))?.served();
+        let fallback = if port == HTTP_PORT { &self.http_fallback } else { &self.https_fallback };
+        fallback.clone().filter(|_| served.is_none_or(|served| served.contains(&server.to_canonical())))
     }
 }
 
@@ -119,9 +128,7 @@ impl Registry {
             live.dashboard = Some(domain.clone());
         }
         for port in &table.ports {
-            if !port.addresses.is_empty() {
-                live.port_addresses.insert((port.protocol, port.host_port), port.addresses.clone());
-            }
+            live.port_addresses.insert((port.protocol, port.host_port), port.addresses.clone());
             let fallback =
                 || RouteRule { domain: format!(":{}", port.host_port), backend: port.backend, ..RouteRule::default() };
             match (port.protocol, port.host_port) {

@@ -167,9 +167,14 @@ pub(super) fn section<'a>(
         });
     }
     for port in &routes_and_ports.ports {
-        // The listeners of the ingress are on all addresses.
-        let is_possible = |own: &Vec<_>| own.is_empty() || !jaco_types::is_ingress_port(port.protocol, port.host_port);
-        let Some(addresses) = port.binding.listen_addresses().filter(is_possible) else { continue };
+        // A stopped service frees its ports on the host, for example for a switch back to Docker Compose.
+        let spec = view.active_spec(&port.deployment).filter(|spec| spec.is_compose_up);
+        let service = spec.and_then(|spec| spec.services.get(&port.service));
+        if port.binding.last_port.is_some() || service.is_some_and(|service| service.stopped.is_some()) {
+            continue;
+        }
+        let jaco_types::PortBinding { addresses, forwarding, .. } = port.binding.clone();
+        let addresses = super::table::PortAddresses { addresses, forwarding };
         let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use jaco_types::{DeploymentName, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
+use jaco_types::{DeploymentName, Forwarding, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
 use serde::{Deserialize, Serialize};
 
 use crate::routes::secrets::TableSecrets;
@@ -95,11 +95,33 @@ pub struct PortRule {
     pub protocol: Protocol,
     /// Port to listen on.
     pub host_port: u16,
-    /// The addresses to listen on, or none for all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub addresses: Vec<IpAddr>,
+    /// Where the port is open.
+    #[serde(flatten)]
+    pub addresses: PortAddresses,
     /// Index into [`Table::backends`].
     pub backend: usize,
+}
+
+/// The addresses of a published port.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PortAddresses {
+    /// The addresses, or none for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
+    /// With [`Forwarding::DirectOnly`], the proxy serves only loopback, and leaves the other addresses to the kernel.
+    pub forwarding: Forwarding,
+}
+
+impl PortAddresses {
+    /// Returns the addresses that the proxy serves, or `None` for all.
+    pub(crate) fn served(&self) -> Option<Vec<IpAddr>> {
+        let loopback_only = self.forwarding == Forwarding::DirectOnly;
+        if self.addresses.is_empty() {
+            return loopback_only.then(|| vec![std::net::Ipv4Addr::LOCALHOST.into()]);
+        }
+        Some(self.addresses.iter().copied().filter(|own| own.is_loopback() || !loopback_only).collect())
+    }
 }
 
 /// One container port of one service, and the replicas that currently serve it.

@@ -29,6 +29,8 @@ type Reservations = BTreeMap<(NetworkScope, String), Reservation>;
 struct Reservation {
     address: Ipv4Addr,
     since: Instant,
+    /// Whether it lasts until it expires, even if a container is seen with the address.
+    is_held: bool,
 }
 
 pub(crate) struct Assignments {
@@ -72,6 +74,7 @@ impl Assignments {
         for network in spec.networks_of(service) {
             let subnet = subnet_in(&view, &Subnet::key_of(&network.scope, self.shared.options.node))?;
             addressing.resolver.get_or_insert(subnet.gateway());
+            addressing.ipv6.extend(subnet.ipv6.map(|range| (network.key.clone(), range)));
             if network.attachment.ipv4_address.is_none() {
                 let settings = spec.networks.get(&network.key).cloned().unwrap_or_default();
                 addressing.addresses.insert(network.key, self.reserve(&view, assignee, subnet, &settings)?);
@@ -119,8 +122,20 @@ impl Assignments {
         };
         let address =
             previous.or_else(take).ok_or_else(|| BridgeError::SubnetFull { scope: subnet.scope.clone(), range })?;
-        reserved.insert(key, Reservation { address, since: Instant::now() });
+        reserved.insert(key, Reservation { address, since: Instant::now(), is_held: false });
         Ok(address)
+    }
+
+    /// Reserves the addresses that containers have in a network, before they are disconnected from it. The list of
+    /// containers lags behind Docker, and may still show them without an address after they are reconnected.
+    pub(super) fn hold(&self, scope: &NetworkScope) {
+        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        for container in self.shared.local.borrow().containers() {
+            if let Some(address) = container.addresses.get(&scope.engine_name()).copied().flatten() {
+                let reservation = Reservation { address, since: Instant::now(), is_held: true };
+                reserved.insert((scope.clone(), container.id.clone()), reservation);
+            }
+        }
     }
 
     /// Releases the reservations for addresses that a container is using.
@@ -138,7 +153,7 @@ impl Assignments {
             .flat_map(|container| container.addresses.values().flatten().copied())
             .collect();
         reserved
-            .retain(|_, Reservation { address, since }| !in_use.contains(address) && since.elapsed() < RESERVATION_TTL);
+            .retain(|_, own| (own.is_held || !in_use.contains(&own.address)) && own.since.elapsed() < RESERVATION_TTL);
         in_use
     }
 }

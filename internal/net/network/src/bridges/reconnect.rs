@@ -109,7 +109,7 @@ impl Bridges {
             Some(address) => address,
             None => self.assignments.reserve(&view, Assignee::unique(&container.id), subnet, settings)?,
         };
-        let endpoint = container::endpoint(&container.service, &attachment.aliases, Some(address));
+        let endpoint = container::endpoint(&container.service, &attachment, Some(address), subnet.ipv6);
         let connected = self.engine().connect(&name, &container.id, endpoint).await;
         self.notify_reconnection();
         self.assignments.files.rewrite(&view, &container.deployment);

@@ -1,10 +1,10 @@
 //! Parses a DNS query, resolves it from the name table, and encodes the response. Does no I/O.
 
 use std::iter;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode, emit_message_parts};
-use hickory_proto::rr::rdata::{PTR, SOA, SRV};
+use hickory_proto::rr::rdata::{AAAA, PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 use jaco_types::Protocol;
@@ -183,19 +183,17 @@ pub(crate) fn from_table<'a>(
         let content = Content::Addresses(records.collect());
         return Some(Answer { content, name: name.to_owned(), targets, is_miss: false });
     }
-    let (kind, records) = if name_targets.is_some() {
-        // The name exists, but has no record of this type.
-        (*query_type, Some(Vec::new()))
+    let pointer = |target: Target<'_>| dns_name(&target.full_name()).map(|name| vec![RData::PTR(PTR(name))]);
+    let (kind, records) = if let Some(targets) = &name_targets {
+        // The name exists, even if it has no record of the queried type.
+        let addresses = targets.iter().filter_map(|target| target.ipv6_address);
+        (RecordType::AAAA, Some(addresses.map(|address| RData::AAAA(AAAA(address))).collect()))
     } else if let Some(address) =
         reversed_address(name).filter(|address| table.cluster_ranges.iter().any(|range| range.contains(address)))
     {
-        (
-            RecordType::PTR,
-            client
-                .reverse(address)
-                .and_then(|target| dns_name(&target.full_name()))
-                .map(|name| vec![RData::PTR(PTR(name))]),
-        )
+        (RecordType::PTR, client.reverse(address.into()).and_then(pointer))
+    } else if let Some(target) = reversed_ipv6_address(name).and_then(|address| client.reverse(address.into())) {
+        (RecordType::PTR, pointer(target))
     } else if let Some((port, protocol, service)) = parse_srv_name(name) {
         let targets = resolve(service);
         if targets.is_none() && !is_cluster_name(service) {
@@ -252,6 +250,12 @@ fn dns_name(text: &str) -> Option<Name> {
 fn reversed_address(name: &str) -> Option<Ipv4Addr> {
     let reversed: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
     Some(u32::from(reversed).swap_bytes().into())
+}
+
+/// Parses the address from a name with 32 hexadecimal digits under `ip6.arpa`.
+fn reversed_ipv6_address(name: &str) -> Option<Ipv6Addr> {
+    let digits: String = name.strip_suffix(".ip6.arpa").filter(|rest| rest.len() == 63)?.rsplit('.').collect();
+    u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32).map(Ipv6Addr::from_bits)
 }
 
 /// Parses an SRV name such as `_8080._tcp.web`. The port is `None` if the first label is a word, as in

@@ -1,11 +1,11 @@
 //! Defines the resolver's name table and looks up names in it. Does no I/O. All names in the table are lowercase.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use jaco_types::Protocol;
+use jaco_types::{Ipv6Range, Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::local::ContainerInstance;
@@ -72,6 +72,8 @@ pub(crate) struct Zone {
     /// The network's subnet on this node.
     pub(crate) subnet: Ipv4Net,
     internal: bool,
+    #[serde(default)]
+    pub(crate) ipv6: Option<Ipv6Range>,
     services: Vec<Service>,
     /// For each name: indexes into `services`, each with the index of one replica, or `None` for all replicas.
     names: HashMap<String, Vec<(usize, Option<usize>)>>,
@@ -82,6 +84,9 @@ pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) deployment: String,
     pub(crate) ports: BTreeSet<(Protocol, u16)>,
+    /// Its static IPv6 address in the zone's network.
+    #[serde(default)]
+    pub(crate) ipv6_address: Option<Ipv6Addr>,
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -116,6 +121,7 @@ pub(crate) struct Target<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) distance: Distance,
     pub(crate) address: Ipv4Addr,
+    pub(crate) ipv6_address: Option<Ipv6Addr>,
     /// Whether the name refers to this replica alone.
     pub(crate) is_replica_name: bool,
 }
@@ -151,8 +157,8 @@ impl NameTable {
 }
 
 impl Zone {
-    pub(crate) fn new(subnet: Ipv4Net, internal: bool) -> Self {
-        Zone { subnet, internal, services: Vec::new(), names: HashMap::new() }
+    pub(crate) fn new(subnet: Ipv4Net, internal: bool, ipv6: Option<Ipv6Range>) -> Self {
+        Zone { subnet, internal, ipv6, services: Vec::new(), names: HashMap::new() }
     }
 
     /// Each of the service's names also resolves with its deployment as a suffix, and with `network` if that is given.
@@ -177,6 +183,17 @@ impl Zone {
             }
         }
         self.services.push(service);
+    }
+
+    fn target<'a>(
+        &self,
+        service: &'a Service,
+        replica: &'a Replica,
+        at: Option<(Distance, Ipv4Addr)>,
+    ) -> Option<Target<'a>> {
+        let (distance, address) = at?;
+        let ipv6_address = self.ipv6.map(|range| range.container_address(service.ipv6_address, address));
+        Some(Target { service, replica, distance, address, ipv6_address, is_replica_name: false })
     }
 
     /// Returns the replicas that a name refers to, for each service that has the name.
@@ -256,7 +273,7 @@ impl Client {
                     Some(_) | None if none_serving => replica.starting,
                     Some(_) | None => replica.serving,
                 };
-                let targets = replicas.iter().filter_map(|replica| target(service, replica, location(replica)));
+                let targets = replicas.iter().filter_map(|replica| zone.target(service, replica, location(replica)));
                 found.get_or_insert_with(Vec::new).extend(targets.map(|target| Target { is_replica_name, ..target }));
             }
             if found.as_ref().is_some_and(|targets| !targets.is_empty()) {
@@ -267,15 +284,11 @@ impl Client {
     }
 
     /// Returns the replica with this address in one of the client's networks.
-    pub(crate) fn reverse(&self, address: Ipv4Addr) -> Option<Target<'_>> {
-        let services = self.zones.iter().flat_map(|zone| &zone.services);
-        let mut targets = services.flat_map(|service| {
-            service.replicas.iter().filter_map(move |replica| target(service, replica, replica.serving))
+    pub(crate) fn reverse(&self, address: IpAddr) -> Option<Target<'_>> {
+        let services = self.zones.iter().flat_map(|zone| zone.services.iter().map(move |service| (zone, service)));
+        let mut targets = services.flat_map(|(zone, service)| {
+            service.replicas.iter().filter_map(move |replica| zone.target(service, replica, replica.serving))
         });
-        targets.find(|target| target.address == address)
+        targets.find(|target| target.address == address || target.ipv6_address.is_some_and(|own| own == address))
     }
-}
-
-fn target<'a>(service: &'a Service, replica: &'a Replica, at: Option<(Distance, Ipv4Addr)>) -> Option<Target<'a>> {
-    at.map(|(distance, address)| Target { service, replica, distance, address, is_replica_name: false })
 }

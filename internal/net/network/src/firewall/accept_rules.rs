@@ -33,21 +33,40 @@ pub(super) const RULES: [Rule; 7] = [
     Rule { table: "raw", chain: "PREROUTING", matches: "-i jaco0" },
 ];
 
+/// Before version 27, Docker has no IPv6 rules, so the `FORWARD` chain needs its own under ufw.
+const IPV6_RULES: [Rule; 5] = [
+    Rule { table: "filter", chain: "DOCKER-USER", matches: "-i jaco0 -o jaco-+" },
+    Rule { table: "filter", chain: "DOCKER-USER", matches: "-o jaco-+ -m conntrack --ctstate DNAT" },
+    Rule { table: "filter", chain: "FORWARD", matches: "-i jaco+" },
+    Rule { table: "filter", chain: "FORWARD", matches: "-o jaco-+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT" },
+    Rule { table: "raw", chain: "PREROUTING", matches: "-i jaco0" },
+];
+
 impl Rule {
-    async fn run(&self, verb: &str) -> io::Result<Output> {
-        iptables(&format!("-t {} {verb} {} {} -j ACCEPT", self.table, self.chain, self.matches)).await
+    async fn run(&self, program: &str, verb: &str) -> io::Result<Output> {
+        run(program, &format!("-t {} {verb} {} {} -j ACCEPT", self.table, self.chain, self.matches)).await
     }
 }
 
-/// Inserts the rules that are missing.
+/// Inserts the IPv4 rules that are missing.
 pub(crate) async fn ensure() -> io::Result<()> {
-    for rule in &RULES {
-        if rule.run("-C").await?.status.success() {
+    ensure_all("iptables", &RULES).await
+}
+
+/// Inserts the IPv6 rules that are missing.
+pub(crate) async fn ensure_ipv6() -> io::Result<()> {
+    ensure_all("ip6tables", &IPV6_RULES).await
+}
+
+async fn ensure_all(program: &str, rules: &[Rule]) -> io::Result<()> {
+    for rule in rules {
+        if rule.run(program, "-C").await?.status.success() {
             continue;
         }
         // This fails if the chain exists. If Docker starts later, it keeps the chain and its rules.
-        iptables(&format!("-t {} -N {}", rule.table, rule.chain)).await?;
-        let inserted = rule.run("-I").await?;
+        run(program, &format!("-t {} -N {}", rule.table, rule.chain)).await?;
+        // In `FORWARD`, override only the policy, and not the rules that protect Docker's other networks.
+        let inserted = rule.run(program, if rule.chain == "FORWARD" { "-A" } else { "-I" }).await?;
         if !inserted.status.success() {
             return Err(io::Error::other(String::from_utf8_lossy(&inserted.stderr).trim().replace('\n', " ")));
         }
@@ -58,7 +77,7 @@ pub(crate) async fn ensure() -> io::Result<()> {
 /// Whether the `DOCKER` NAT chain exists. Docker adds each new network's rules to this chain, but creates it only at
 /// startup.
 pub(crate) async fn has_engine_chain() -> io::Result<bool> {
-    let listed = iptables("-t nat -S DOCKER").await?;
+    let listed = run("iptables", "-t nat -S DOCKER").await?;
     match listed.status.code() {
         Some(0) => Ok(true),
         Some(1) => Ok(false),
@@ -68,8 +87,12 @@ pub(crate) async fn has_engine_chain() -> io::Result<bool> {
 
 /// Deletes the rules that exist.
 pub(crate) async fn remove() -> io::Result<()> {
+    for rule in &IPV6_RULES {
+        // Most hosts have none of these rules, and some have no `ip6tables`.
+        drop(rule.run("ip6tables", "-D").await);
+    }
     for rule in &RULES {
-        let deleted = rule.run("-D").await?;
+        let deleted = rule.run("iptables", "-D").await?;
         // Exit codes 1 and 2 mean that the rule or chain does not exist.
         if !matches!(deleted.status.code(), Some(0..=2)) {
             return Err(io::Error::other(String::from_utf8_lossy(&deleted.stderr).trim().to_owned()));
@@ -78,9 +101,9 @@ pub(crate) async fn remove() -> io::Result<()> {
     Ok(())
 }
 
-async fn iptables(arguments: &str) -> io::Result<Output> {
-    let mut command = Command::new("iptables");
+async fn run(program: &str, arguments: &str) -> io::Result<Output> {
+    let mut command = Command::new(program);
     command.arg("--wait").args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(IPTABLES_TIMEOUT, command.output()).await?;
-    output.map_err(|error| io::Error::new(error.kind(), format!("cannot run iptables: {error}")))
+    output.map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))
 }

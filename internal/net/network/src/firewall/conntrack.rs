@@ -4,7 +4,7 @@
 //! could complete between the listing and the deletion, and the connection would then hang or be reset.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use jaco_types::Protocol;
@@ -12,19 +12,22 @@ use jaco_types::Protocol;
 use super::encode::HEADER;
 use super::expressions::protocol_number;
 use super::table::{KernelPort, Policy};
-use crate::netlink::{Attribute, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested};
+use crate::netlink::{Attribute, DUMP, Message, Received, Socket, bytes, if_present, nested};
 
 /// Requests and attributes from `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const GET_TOTALS: u16 = 0x105;
 const TOTAL_FLOWS: u16 = 1;
+const ALL_FAMILIES: u8 = 0;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const ADDRESSES: u16 = 1;
 const TRANSPORT: u16 = 2;
 const SOURCE: u16 = 1;
 const DESTINATION: u16 = 2;
+/// Added to `SOURCE` and `DESTINATION` for IPv6.
+const IPV6_OFFSET: u16 = 2;
 const PROTOCOL: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
@@ -37,15 +40,16 @@ const OPEN_TCP_STATES: RangeInclusive<u8> = 1..=5;
 /// A flow that the kernel tracks.
 pub(super) struct Flow {
     /// Its destination before and after NAT.
-    pub(super) original_dst: SocketAddrV4,
-    pub(super) translated_dst: SocketAddrV4,
+    pub(super) original_dst: SocketAddr,
+    pub(super) translated_dst: SocketAddr,
 }
 
 impl Flow {
     fn read(flow: Received<'_>, protocol: Protocol) -> Option<Self> {
         let endpoint = |direction, address, port| {
             let port = u16::from_be_bytes(flow.get(direction).get(TRANSPORT).get(port).array()?);
-            Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
+            let addresses = flow.get(direction).get(ADDRESSES);
+            Some(SocketAddr::new(addresses.get(address).ip().or(addresses.get(address + IPV6_OFFSET).ip())?, port))
         };
         let [number] = flow.get(ORIGINAL).get(TRANSPORT).get(PROTOCOL).array()?;
         if number != protocol_number(protocol) {
@@ -58,30 +62,30 @@ impl Flow {
     }
 }
 
-fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
-    [Message { kind, flags, header: vec![IPV4, 0, 0, 0], attributes }]
+fn request(kind: u16, flags: u16, family: u8, attributes: Vec<Attribute>) -> [Message; 1] {
+    [Message { kind, flags, header: vec![family, 0, 0, 0], attributes }]
 }
 
 /// Returns the number of flows in the socket's network namespace, if the kernel reports it.
 pub(super) fn count(socket: &Socket) -> Option<u32> {
-    let responses = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
+    let responses = socket.call(&request(GET_TOTALS, 0, ALL_FAMILIES, Vec::new())).ok()?;
     Received(responses.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
 }
 
 /// Returns whether the kernel forwards an open TCP connection from this address to another one.
-pub(crate) fn has_forwarded_connections(address: Ipv4Addr) -> io::Result<bool> {
-    has_translated_connections(|flow| address == *flow.original_dst.ip())
+pub(crate) fn has_forwarded_connections(address: IpAddr) -> io::Result<bool> {
+    has_translated_connections(|flow| address == flow.original_dst.ip())
 }
 
 /// Returns whether the kernel forwards an open TCP connection to one of these containers.
-pub(crate) fn has_connections_to(containers: &[Ipv4Addr]) -> io::Result<bool> {
-    has_translated_connections(|flow| containers.contains(flow.translated_dst.ip()))
+pub(crate) fn has_connections_to(containers: &[IpAddr]) -> io::Result<bool> {
+    has_translated_connections(|flow| containers.contains(&flow.translated_dst.ip()))
 }
 
 fn has_translated_connections(matches: impl Fn(&Flow) -> bool) -> io::Result<bool> {
     let is_forwarded = |flow: Flow| flow.original_dst.ip() != flow.translated_dst.ip() && matches(&flow);
     let is_open = |[state]: [u8; 1]| OPEN_TCP_STATES.contains(&state);
-    let flows = Socket::netfilter()?.call(&request(GET, DUMP, Vec::new()))?;
+    let flows = Socket::netfilter()?.call(&request(GET, DUMP, ALL_FAMILIES, Vec::new()))?;
     Ok(flows.iter().map(|body| Received(body).after(HEADER)).any(|flow| {
         Flow::read(flow, Protocol::Tcp).is_some_and(is_forwarded)
             && flow.get(PROTOCOL_INFO).get(TCP_INFO).get(TCP_STATE).array().is_some_and(is_open)
@@ -104,14 +108,15 @@ pub(super) fn delete_flows(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) ->
     if count(socket) == Some(0) {
         return Ok(());
     }
-    for body in socket.call(&request(GET, DUMP, Vec::new()))? {
+    for body in socket.call(&request(GET, DUMP, ALL_FAMILIES, Vec::new()))? {
         let flow = Received(&body).after(HEADER);
         if Flow::read(flow, Protocol::Udp).is_some_and(|flow| is_stale(&flow)) {
             let copy = |(kind, part): (u16, Received<'_>)| {
                 nested(kind, part.attributes().map(|(kind, value)| bytes(kind, value.0)))
             };
             let original = nested(ORIGINAL, flow.get(ORIGINAL).attributes().map(copy));
-            if_present(socket.call(&request(DELETE, 0, vec![original])))?;
+            let family = body.first().copied().unwrap_or_default();
+            if_present(socket.call(&request(DELETE, 0, family, vec![original])))?;
         }
     }
     Ok(())
@@ -127,25 +132,31 @@ pub(super) fn delete_stale_udp_flows(socket: &Socket, previous: Option<&Policy>,
         return Ok(());
     }
     // A socket can be bound only to an address of this host.
-    let is_local = |address: Ipv4Addr| std::net::UdpSocket::bind((address, 0)).is_ok();
+    let is_local = |address: IpAddr| std::net::UdpSocket::bind((address, 0)).is_ok();
     delete_flows(socket, |flow| is_stale_udp_flow(flow, policy) || bypasses(flow, &added, is_local))
 }
 
 /// Whether a flow to one of these ports is not translated. It would stay so for as long as its client keeps sending.
-fn bypasses(flow: &Flow, ports: &[&KernelPort], is_local: impl Fn(Ipv4Addr) -> bool) -> bool {
-    let (address, number) = (*flow.original_dst.ip(), flow.original_dst.port());
-    let covers = |port: &&KernelPort| port.ports.contains(&number) && port.address.is_none_or(|own| own == address);
+fn bypasses(flow: &Flow, ports: &[&KernelPort], is_local: impl Fn(IpAddr) -> bool) -> bool {
+    let (address, number) = (flow.original_dst.ip(), flow.original_dst.port());
+    let covers = |port: &&KernelPort| {
+        let has_family = port.targets.iter().all(|target| target.is_ipv6() == address.is_ipv6());
+        has_family && port.ports.contains(&number) && port.address.is_none_or(|own| own == address)
+    };
     flow.original_dst == flow.translated_dst && ports.iter().any(covers) && is_local(address)
 }
 
 fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
     let Flow { original_dst, translated_dst } = flow;
     let is_translated = original_dst.ip() != translated_dst.ip();
-    let is_to_container = policy.cluster_ranges.iter().any(|range| range.contains(translated_dst.ip()));
+    let is_to_container = match translated_dst.ip() {
+        IpAddr::V4(address) => policy.cluster_ranges.iter().any(|range| range.contains(&address)),
+        IpAddr::V6(address) => policy.ipv6_ranges.iter().any(|range| range.contains(&address)),
+    };
     let serves = |port: &KernelPort| {
         let is_range = port.ports.len() > 1;
         let is_target =
-            |target: &SocketAddrV4| target == translated_dst || (is_range && target.ip() == translated_dst.ip());
+            |target: &SocketAddr| target == translated_dst || (is_range && target.ip() == translated_dst.ip());
         port.protocol == Protocol::Udp
             && port.ports.contains(&original_dst.port())
             && port.targets.iter().any(is_target)
@@ -193,7 +204,7 @@ mod tests {
         ] {
             let flow =
                 Flow { original_dst: original_dst.parse().unwrap(), translated_dst: translated_dst.parse().unwrap() };
-            let is_local = |address| address == Ipv4Addr::new(192, 0, 2, 1);
+            let is_local = |address| address == IpAddr::from([192, 0, 2, 1]);
             assert_eq!(bypasses(&flow, &[&port], is_local), is_deleted, "{original_dst} {translated_dst}");
         }
     }

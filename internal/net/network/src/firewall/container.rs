@@ -7,7 +7,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use jaco_types::Protocol;
+use jaco_types::{Ipv6Range, Protocol};
 use serde::{Deserialize, Serialize};
 
 use super::Firewall;
@@ -15,10 +15,11 @@ use super::conntrack::{self, Flow};
 use super::expressions::Action::{DnatToAddress, Drop, Masquerade, ResetTcp};
 use super::expressions::Address::{Destination, Source};
 use super::expressions::Match::{InRange, Tcp, ToPort, Translated, WithoutReset};
-use super::expressions::rule;
+use super::expressions::{Rule, rule};
 use super::reset;
 use super::table::{Chain, Table};
 use crate::dns::resolv_conf::DOCKER_DNS;
+use crate::local::ipv4_in;
 use crate::netlink::Socket;
 use crate::redirects::{Redirect, Redirects};
 
@@ -41,6 +42,9 @@ pub(crate) struct ContainerRules {
     pub(crate) in_doubt: BTreeSet<Ipv4Net>,
     /// All address ranges of the cluster.
     pub(crate) inside: Vec<Ipv4Net>,
+    /// The IPv6 ranges of its networks. Each redirect and reset also applies to the corresponding address in them.
+    #[serde(default)]
+    pub(crate) ipv6_ranges: BTreeSet<Ipv6Range>,
 }
 
 impl ContainerRules {
@@ -70,7 +74,9 @@ impl ContainerRules {
         }
         // Also probe connections to redirected addresses, which may have been forwarded to a lost replica.
         reset::trigger_challenge_acks(|remote| {
-            self.in_doubt.iter().any(|range| range.contains(remote)) || self.redirects.contains_key(remote)
+            ipv4_in(&self.ipv6_ranges, remote).is_some_and(|remote| {
+                self.in_doubt.iter().any(|range| range.contains(&remote)) || self.redirects.contains_key(&remote)
+            })
         })
     }
 
@@ -87,7 +93,7 @@ impl ContainerRules {
         let to_resolver = [Protocol::Udp, Protocol::Tcp].map(|protocol| {
             let query =
                 [InRange(Destination, DOCKER_DNS.into()), InRange(Source, self.own.into()), ToPort(protocol, 53)];
-            rule(&query, DnatToAddress(self.gateway), "the engine's resolver knows one node only")
+            rule(&query, DnatToAddress(self.gateway.into()), "the engine's resolver knows one node only")
         });
         let mut output = Vec::from(to_resolver);
         let mut postrouting = Vec::new();
@@ -95,15 +101,25 @@ impl ContainerRules {
             let to_stale = [InRange(Destination, (*stale).into())];
             match *redirect {
                 Redirect::To(target) => {
-                    output.push(rule(&to_stale, DnatToAddress(target), "its name leads elsewhere now"));
+                    output.extend(self.dual_stack(rule(
+                        &to_stale,
+                        DnatToAddress(target.into()),
+                        "its name leads elsewhere now",
+                    )));
                     // Masquerade, because the source address was selected for the stale address, whose subnet may no
                     // longer belong to the target's network.
                     if !self.has_one_address {
                         let redirected = [InRange(Destination, target.into()), Translated];
-                        postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
+                        postrouting.extend(self.dual_stack(rule(
+                            &redirected,
+                            Masquerade,
+                            "the source in the network of the target",
+                        )));
                     }
                 }
-                Redirect::Nowhere => output.push(rule(&to_stale, Drop, "another replica has this address now")),
+                Redirect::Nowhere => {
+                    output.extend(self.dual_stack(rule(&to_stale, Drop, "another replica has this address now")))
+                }
             }
         }
         let mut chains =
@@ -117,18 +133,30 @@ impl ContainerRules {
             // Let outgoing resets pass: a peer that recovers must learn that this end is closed, even before this node
             // notices the recovery.
             let reject = |range: &Ipv4Net| {
-                rule(&[InRange(Destination, *range), Tcp, WithoutReset], ResetTcp, "its peer is lost")
+                self.dual_stack(rule(&[InRange(Destination, *range), Tcp, WithoutReset], ResetTcp, "its peer is lost"))
             };
             let (hook, priority) = (libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_FILTER);
-            chains.push(Chain::before_engine("lost", "filter", hook, priority, self.lost.iter().map(reject).collect()));
+            chains.push(Chain::before_engine(
+                "lost",
+                "filter",
+                hook,
+                priority,
+                self.lost.iter().flat_map(reject).collect(),
+            ));
         }
         Table { sets: Vec::new(), chains }
     }
 
+    fn dual_stack(&self, rule: Rule) -> Vec<Rule> {
+        let mut rules = Vec::from_iter(self.ipv6_ranges.iter().map(|range| rule.for_ipv6(*range)));
+        rules.push(rule);
+        rules
+    }
+
     /// Whether a UDP flow goes to a different destination than a new flow would.
     fn is_stale(&self, flow: &Flow) -> bool {
-        let original_dst = *flow.original_dst.ip();
-        let translated_dst = *flow.translated_dst.ip();
+        let ends = [flow.original_dst, flow.translated_dst].map(|end| ipv4_in(&self.ipv6_ranges, end.ip()));
+        let [Some(original_dst), Some(translated_dst)] = ends else { return false };
         let is_in_cluster = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
         match self.redirects.get(&original_dst) {
             Some(redirect) => *redirect != Redirect::To(translated_dst),
@@ -144,7 +172,7 @@ impl ContainerRules {
 #[cfg(test)]
 mod tests {
     use std::io::{ErrorKind, Read, Write};
-    use std::net::{SocketAddrV4, TcpListener, TcpStream};
+    use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
     use socket2::{Domain, Socket, Type};
@@ -158,11 +186,13 @@ mod tests {
         let (Some(caller), Some(servers)) = (Namespace::new(name), Namespace::new(name)) else { return };
         caller.shell(&format!(
             "ip link add eth0 type veth peer eth0 netns {}; ip address add 10.244.0.2/26 dev eth0; ip link set eth0 up
-             ip route add default via 10.244.0.1",
+             ip route add default via 10.244.0.1; ip address add fd6a:6163:6f00::af4:2/122 dev eth0 nodad
+             ip route add default via fd6a:6163:6f00::af4:1",
             servers.path()
         ));
         servers.shell("ip link set eth0 up; for own in 0.1/26 1.2 2.2; do ip address add 10.244.$own dev eth0; done");
-        let listener = servers.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+        servers.shell("for own in 1/122 102 202; do ip address add fd6a:6163:6f00::af4:$own dev eth0 nodad; done");
+        let listener = servers.inside(|| TcpListener::bind("[::]:80")).unwrap();
         let [dead, alive, redirected_to_dead, redirected_to_alive] =
             [(1, 2), (2, 2), (3, 2), (1, 3)].map(|(block, host)| Ipv4Addr::new(10, 244, block, host));
         let mut rules = ContainerRules {
@@ -173,6 +203,7 @@ mod tests {
             lost: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             inside: vec!["10.244.0.0/16".parse().unwrap()],
+            ipv6_ranges: [Ipv6Range::DEFAULT].into(),
         };
         caller.inside(|| rules.apply()).unwrap();
         // Applications such as the JVM use IPv6 sockets for IPv4 too.
@@ -182,6 +213,8 @@ mod tests {
             redirected_to_dead.into(),
             redirected_to_alive.into(),
             dead.to_ipv6_mapped().into(),
+            Ipv6Range::DEFAULT.address(redirected_to_dead).into(),
+            Ipv6Range::DEFAULT.address(redirected_to_alive).into(),
         ];
         let connect = |target: std::net::IpAddr| {
             let target = std::net::SocketAddr::from((target, 80));
@@ -198,7 +231,7 @@ mod tests {
         let are_servers_reset = connections.each_ref().map(|(_, server)| server.take_error().unwrap().is_some());
         assert_eq!(
             are_servers_reset,
-            [true, false, true, false, true],
+            [true, false, true, false, true, true, false],
             "the lost end is back, and still counts as lost"
         );
         let reads = connections.map(|(mut client, mut server)| {
@@ -207,7 +240,7 @@ mod tests {
             let _fails_after_a_reset = server.write_all(b"x");
             (is_reset, client.read(&mut [0]).unwrap())
         });
-        assert_eq!(reads, [(true, 0), (false, 1), (true, 0), (false, 1), (true, 0)]);
+        assert_eq!(reads, [(true, 0), (false, 1), (true, 0), (false, 1), (true, 0), (true, 0), (false, 1)]);
         let attempt = |target| caller.inside(|| TcpStream::connect((target, 80))).err().map(|error| error.kind());
         assert_eq!([dead, redirected_to_alive].map(attempt), [Some(ErrorKind::ConnectionRefused), None]);
         rules.lost.clear();
@@ -226,6 +259,7 @@ mod tests {
             lost: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             inside: vec!["10.244.0.0/16".parse().unwrap()],
+            ipv6_ranges: [Ipv6Range::DEFAULT].into(),
         };
         for (original_dst, translated_dst, is_stale) in [
             (inside(3), inside(4), false),
@@ -239,7 +273,7 @@ mod tests {
             (inside(6), Ipv4Addr::LOCALHOST, false),
         ] {
             let [original_dst, translated_dst] =
-                [original_dst, translated_dst].map(|address| SocketAddrV4::new(address, 53));
+                [original_dst, translated_dst].map(|address| std::net::SocketAddr::from((address, 53)));
             assert_eq!(
                 rules.is_stale(&Flow { original_dst, translated_dst }),
                 is_stale,

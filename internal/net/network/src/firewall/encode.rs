@@ -94,13 +94,15 @@ pub(super) fn set_name(set: &Set) -> Vec<Attribute> {
 
 /// Encodes a set definition. Only `nft` reads the type and the byte order, to print the elements.
 pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
-    let address = 7;
+    let (address, ipv6_address) = (7, 8);
     let interface = 41;
     let (key_type, length, flags) = match set.kind {
         SetKind::Ranges => (address, 4, libc::NFT_SET_INTERVAL),
+        SetKind::Ipv6Ranges => (ipv6_address, 16, libc::NFT_SET_INTERVAL),
         SetKind::Meters => (address, 4, libc::NFT_SET_EVAL),
         SetKind::Interfaces => (interface, 16, 0),
         SetKind::InterfaceAndAddress => (interface << 6 | address, 20, 0),
+        SetKind::InterfaceAndIpv6Address => (interface << 6 | ipv6_address, 32, 0),
         SetKind::InterfacePairs => (interface << 6 | interface, 32, 0),
     };
     let numbers = [(SET_FLAGS, flags), (SET_KEY_TYPE, key_type), (SET_KEY_LENGTH, length), (SET_ID, id)];

@@ -3,13 +3,13 @@
 //! An expression loads a value into a register or compares a register. The attribute numbers come from
 //! `linux/netfilter/nf_tables.h`.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use ipnet::Ipv4Net;
-use jaco_types::{Protocol, Subnet};
+use ipnet::{IpNet, Ipv4Net};
+use jaco_types::{Ipv6Range, Protocol, Subnet};
 
 use crate::interfaces::{BRIDGE_PREFIX, INTERFACE_PREFIX, MESH, SANDBOX_PREFIX, sandbox_bridge};
-use crate::netlink::{Attribute, big_endian, bytes, nested, text};
+use crate::netlink::{Attribute, big_endian, bytes, nested, octets, text};
 
 /// Two 16-byte registers. A lookup of a pair reads from the first into the second.
 const FIRST: i32 = libc::NFT_REG_1;
@@ -25,14 +25,18 @@ const ACK: u8 = 16;
 /// The flag that makes a limit match packets that exceed it.
 const OVER: i32 = 1;
 
+#[derive(Clone)]
 pub(super) struct Rule {
     pub(super) matches: Vec<Match>,
     pub(super) action: Action,
     pub(super) comment: &'static str,
+    /// If set, the matches on addresses and ports apply to IPv6 instead of IPv4. The rule's IPv4 addresses are mapped
+    /// into this range, and its sets are those with the suffix `6`.
+    pub(super) ipv6: Option<Ipv6Range>,
 }
 
 pub(super) fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
-    Rule { matches: matches.to_vec(), action, comment }
+    Rule { matches: matches.to_vec(), action, comment, ipv6: None }
 }
 
 /// Selects a packet's input or output interface.
@@ -70,6 +74,8 @@ pub(super) enum Match {
     IsNot(Side, Interface),
     /// `iifname @set`
     InterfaceIn(&'static str),
+    /// `iifname != @set`
+    InterfaceNotIn(&'static str),
     /// `iifname . oifname @set`
     InterfacePairIn(&'static str),
     /// `iifname . ip daddr & 255.255.255.192 @set`
@@ -82,6 +88,8 @@ pub(super) enum Match {
     ToAddress(IpAddr),
     /// `meta nfproto ipv6`
     Ipv6,
+    /// `icmpv6 type 135-136`
+    NeighborDiscovery,
     /// `meta nfproto ipv4 tcp dport 53`
     ToPort(Protocol, u16),
     /// The first and the last port of a range.
@@ -121,9 +129,9 @@ pub(super) enum Action {
     /// `counter drop`
     Drop,
     Jump(&'static str),
-    Dnat(SocketAddrV4),
+    Dnat(SocketAddr),
     /// `dnat to 10.244.0.7`
-    DnatToAddress(Ipv4Addr),
+    DnatToAddress(IpAddr),
     /// `dnat to :653`
     DnatToPort(u16),
     Snat(Ipv4Addr),
@@ -135,15 +143,58 @@ pub(super) enum Action {
 }
 
 impl Rule {
+    /// Returns the same rule for the IPv6 addresses in this range.
+    pub(super) fn for_ipv6(&self, range: Ipv6Range) -> Rule {
+        Rule { ipv6: Some(range), ..self.clone() }
+    }
+
     pub(super) fn expressions(&self) -> impl Iterator<Item = Attribute> {
-        self.matches.iter().flat_map(|condition| condition.expressions()).chain(self.action.expressions())
+        let family = Family(self.ipv6);
+        self.matches
+            .iter()
+            .flat_map(move |condition| condition.expressions(family))
+            .chain(self.action.expressions(family))
+    }
+}
+
+/// See [`Rule::ipv6`].
+#[derive(Clone, Copy)]
+struct Family(Option<Ipv6Range>);
+
+impl Family {
+    fn number(self) -> i32 {
+        if self.0.is_some() { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 }
+    }
+
+    fn range(self, ipv4: Ipv4Net) -> IpNet {
+        self.0.map_or(ipv4.into(), |range| range.subnet(ipv4).into())
+    }
+
+    fn address(self, address: IpAddr) -> Vec<u8> {
+        match address {
+            IpAddr::V4(ipv4) => octets(self.range(ipv4.into()).addr()),
+            IpAddr::V6(_) => octets(address),
+        }
+    }
+
+    fn load(self, address: Address, register: i32) -> Attribute {
+        let (source_offset, length) = if self.0.is_some() { (8, 16) } else { (12, 4) };
+        let offset = match address {
+            Address::Source => source_offset,
+            Address::Destination => source_offset + length,
+        };
+        payload(register, libc::NFT_PAYLOAD_NETWORK_HEADER, offset, length)
+    }
+
+    fn lookup(self, set: &str) -> Attribute {
+        lookup(&[set, if self.0.is_some() { "6" } else { "" }].concat(), 0)
     }
 }
 
 impl Match {
-    fn expressions(self) -> Vec<Attribute> {
-        let family = |family: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([family as u8])];
-        let ipv4_only = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
+    fn expressions(self, family: Family) -> Vec<Attribute> {
+        let is_family = |number: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([number as u8])];
+        let in_family = |rest: &[Attribute]| [&is_family(family.number()), rest].concat();
         // Load four bytes to match the mask size: the header length, the flags and the window.
         let tcp_flags = |flags: u8, expected: u8| {
             vec![
@@ -155,33 +206,40 @@ impl Match {
         match self {
             Match::Is(side, interface) => vec![side.load(FIRST), equals(interface.pattern())],
             Match::IsNot(side, interface) => vec![side.load(FIRST), compare(libc::NFT_CMP_NEQ, interface.pattern())],
-            Match::InterfaceIn(set) => vec![Side::In.load(FIRST), lookup(set)],
-            Match::InterfacePairIn(set) => vec![Side::In.load(FIRST), Side::Out.load(SECOND), lookup(set)],
+            Match::InterfaceIn(set) => vec![Side::In.load(FIRST), lookup(set, 0)],
+            Match::InterfaceNotIn(set) => vec![Side::In.load(FIRST), lookup(set, libc::NFT_LOOKUP_F_INV)],
+            Match::InterfacePairIn(set) => vec![Side::In.load(FIRST), Side::Out.load(SECOND), lookup(set, 0)],
             Match::SubnetIn(side, address, set) => {
-                let netmask = u32::MAX << (32 - Subnet::PREFIX);
-                ipv4_only(&[side.load(FIRST), address.load(SECOND), mask(SECOND, netmask.to_be_bytes()), lookup(set)])
+                let netmask = family.range(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, Subnet::PREFIX)).netmask();
+                let subnet = [family.load(address, SECOND), mask(SECOND, octets(netmask))];
+                in_family(&[&[side.load(FIRST)], &subnet[..], &[family.lookup(set)]].concat())
             }
-            Match::InSet(address, set) => ipv4_only(&[address.load(FIRST), lookup(set)]),
-            Match::InRange(address, range) => ipv4_only(&[
-                address.load(FIRST),
-                mask(FIRST, range.netmask().octets()),
-                equals(range.network().octets()),
+            Match::InSet(address, set) => in_family(&[family.load(address, FIRST), family.lookup(set)]),
+            Match::InRange(address, range) => in_family(&[
+                family.load(address, FIRST),
+                mask(FIRST, octets(family.range(range).netmask())),
+                equals(octets(family.range(range).network())),
             ]),
-            Match::ToAddress(IpAddr::V4(address)) => {
-                ipv4_only(&[Address::Destination.load(FIRST), equals(address.octets())])
+            Match::ToAddress(address) => {
+                let family = Family(address.is_ipv6().then_some(Ipv6Range::DEFAULT));
+                let destination = vec![family.load(Address::Destination, FIRST), equals(octets(address))];
+                [is_family(family.number()), destination].concat()
             }
-            Match::ToAddress(IpAddr::V6(address)) => {
-                let destination = payload(FIRST, libc::NFT_PAYLOAD_NETWORK_HEADER, 24, 16);
-                [family(libc::NFPROTO_IPV6), vec![destination, equals(address.octets())]].concat()
-            }
-            Match::Ipv6 => family(libc::NFPROTO_IPV6),
-            Match::ToPort(protocol, port) => ipv4_only(&[
+            Match::Ipv6 => is_family(libc::NFPROTO_IPV6),
+            Match::NeighborDiscovery => vec![
+                meta(libc::NFT_META_L4PROTO, FIRST),
+                equals([libc::IPPROTO_ICMPV6 as u8]),
+                payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 0, 1),
+                compare(libc::NFT_CMP_GTE, [135]),
+                compare(libc::NFT_CMP_LTE, [136]),
+            ],
+            Match::ToPort(protocol, port) => in_family(&[
                 meta(libc::NFT_META_L4PROTO, FIRST),
                 equals([protocol_number(protocol)]),
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
                 equals(port.to_be_bytes()),
             ]),
-            Match::ToPorts(protocol, first, last) => ipv4_only(&[
+            Match::ToPorts(protocol, first, last) => in_family(&[
                 meta(libc::NFT_META_L4PROTO, FIRST),
                 equals([protocol_number(protocol)]),
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
@@ -218,24 +276,24 @@ impl Match {
             Match::OneIn(count) => vec![numbers("numgen", [FIRST, count, libc::NFT_NG_RANDOM]), equals([0; 4])],
             Match::SourceConnectionsOver { set, connections } => {
                 let limit = [big_endian(1, connections), big_endian(2, OVER)];
-                ipv4_only(&[Address::Source.load(FIRST), dynset(set, "connlimit", limit)])
+                in_family(&[family.load(Address::Source, FIRST), dynset(set, "connlimit", limit)])
             }
             Match::SourceRateOver { set, per_second, burst } => {
                 let rate = bytes(1, per_second.to_be_bytes());
                 let unit = bytes(2, 1_u64.to_be_bytes());
                 let limit = [rate, unit, big_endian(3, burst), big_endian(5, OVER)];
-                ipv4_only(&[Address::Source.load(FIRST), dynset(set, "limit", limit)])
+                in_family(&[family.load(Address::Source, FIRST), dynset(set, "limit", limit)])
             }
         }
     }
 }
 
 impl Action {
-    fn expressions(self) -> Vec<Attribute> {
+    fn expressions(self, family: Family) -> Vec<Attribute> {
         let address_register = big_endian(3, FIRST);
         let port_register = big_endian(5, SECOND);
         let nat = |kind, registers: &[Attribute]| {
-            expression("nat", [&[big_endian(1, kind), big_endian(2, libc::NFPROTO_IPV4)], registers].concat())
+            expression("nat", [&[big_endian(1, kind), big_endian(2, family.number())], registers].concat())
         };
         match self {
             Action::Accept => vec![verdict(libc::NF_ACCEPT, None)],
@@ -243,12 +301,12 @@ impl Action {
             Action::Drop => vec![expression("counter", []), verdict(libc::NF_DROP, None)],
             Action::Jump(chain) => vec![verdict(libc::NFT_JUMP, Some(chain))],
             Action::Dnat(target) => vec![
-                constant(FIRST, target.ip().octets()),
+                constant(FIRST, family.address(target.ip())),
                 constant(SECOND, target.port().to_be_bytes()),
                 nat(libc::NFT_NAT_DNAT, &[address_register, port_register]),
             ],
             Action::DnatToAddress(target) => {
-                vec![constant(FIRST, target.octets()), nat(libc::NFT_NAT_DNAT, &[address_register])]
+                vec![constant(FIRST, family.address(target)), nat(libc::NFT_NAT_DNAT, &[address_register])]
             }
             Action::DnatToPort(port) => {
                 vec![constant(SECOND, port.to_be_bytes()), nat(libc::NFT_NAT_DNAT, &[port_register])]
@@ -256,7 +314,9 @@ impl Action {
             Action::Snat(source) => {
                 vec![constant(FIRST, source.octets()), nat(libc::NFT_NAT_SNAT, &[address_register])]
             }
-            Action::KeepSource => vec![Address::Source.load(FIRST), nat(libc::NFT_NAT_SNAT, &[address_register])],
+            Action::KeepSource => {
+                vec![family.load(Address::Source, FIRST), nat(libc::NFT_NAT_SNAT, &[address_register])]
+            }
             Action::Masquerade => vec![expression("masq", [])],
             Action::ResetTcp => vec![numbers("reject", [libc::NFT_REJECT_TCP_RST])],
         }
@@ -269,16 +329,6 @@ impl Side {
             Side::In => meta(libc::NFT_META_IIFNAME, register),
             Side::Out => meta(libc::NFT_META_OIFNAME, register),
         }
-    }
-}
-
-impl Address {
-    fn load(self, register: i32) -> Attribute {
-        let offset = match self {
-            Address::Source => 12,
-            Address::Destination => 16,
-        };
-        payload(register, libc::NFT_PAYLOAD_NETWORK_HEADER, offset, 4)
     }
 }
 
@@ -334,12 +384,13 @@ fn constant(register: i32, value: impl AsRef<[u8]>) -> Attribute {
     expression("immediate", [big_endian(1, register), data(2, value)])
 }
 
-fn mask(register: i32, bits: [u8; 4]) -> Attribute {
+fn mask(register: i32, bits: impl AsRef<[u8]>) -> Attribute {
+    let bits = bits.as_ref();
     let from = big_endian(1, register);
     let to = big_endian(2, register);
-    let length = big_endian(3, 4);
+    let length = big_endian(3, bits.len() as i32);
     let and = data(4, bits);
-    let xor = data(5, [0; 4]);
+    let xor = data(5, vec![0; bits.len()]);
     expression("bitwise", [from, to, length, and, xor])
 }
 
@@ -351,10 +402,9 @@ fn equals(value: impl AsRef<[u8]>) -> Attribute {
     compare(libc::NFT_CMP_EQ, value)
 }
 
-fn lookup(set: &str) -> Attribute {
-    // The default is set explicitly, so that the self-test detects an inverted lookup.
-    let not_inverted = big_endian(5, 0);
-    expression("lookup", [text(1, set), big_endian(2, FIRST), not_inverted])
+/// The flags are always set, so that the self-test detects an inverted lookup.
+fn lookup(set: &str, flags: i32) -> Attribute {
+    expression("lookup", [text(1, set), big_endian(2, FIRST), big_endian(5, flags)])
 }
 
 /// Builds a `dynset` expression, which evaluates a stateful expression (a meter) for the key in the first register. A

@@ -6,11 +6,12 @@
 //! duplicate ACK. This works without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
+use crate::netlink::octets;
 use crate::tcp_sockets::{self, State};
 
 /// The delay after each attempt. There are two attempts, because a socket sends only one challenge ACK per half second
@@ -21,36 +22,31 @@ const SYN_AND_FIN: u8 = 2 | 1;
 
 /// The two ends of a connection.
 struct Connection {
-    local: SocketAddrV4,
-    remote: SocketAddrV4,
+    local: SocketAddr,
+    remote: SocketAddr,
 }
 
 /// Returns the open connections to the selected addresses, in the calling thread's network namespace.
-fn connections(is_selected: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connection>> {
+fn connections(is_selected: impl Fn(IpAddr) -> bool) -> io::Result<Vec<Connection>> {
     let sockets = tcp_sockets::list()?.into_iter();
     let open = sockets.filter(|socket| [State::Established, State::HalfClosed].contains(&socket.state));
-    let ends = open.filter_map(|socket| {
-        Some(Connection {
-            local: SocketAddrV4::new(tcp_sockets::as_ipv4(socket.local_ip)?, socket.port),
-            remote: socket.remote?,
-        })
-    });
+    let ends = open.map(|socket| Connection { local: (socket.local_ip, socket.port).into(), remote: socket.remote });
     Ok(ends.filter(|connection| is_selected(connection.remote.ip())).collect())
 }
 
 /// Sends a SYN, spoofed from its peer, to each socket that is connected to a selected address. Blocks for less than a
 /// second.
-pub(super) fn trigger_challenge_acks(is_selected: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
+pub(super) fn trigger_challenge_acks(is_selected: impl Fn(IpAddr) -> bool) -> io::Result<()> {
     let connections = connections(is_selected)?;
     if connections.is_empty() {
         return Ok(());
     }
-    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
     for delay in DELAYS {
         for connection in &connections {
+            let to = SocketAddr::new(connection.local.ip(), 0);
+            let socket = Socket::new(Domain::for_address(to), Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
             // The container's own firewall may reject one packet, but the others must still be sent.
-            let _rejected =
-                socket.send_to(&stray_syn(connection), &SocketAddrV4::new(*connection.local.ip(), 0).into());
+            let _rejected = socket.send_to(&stray_syn(connection), &to.into());
         }
         #[allow(clippy::disallowed_methods)] // This runs on a dedicated thread.
         std::thread::sleep(delay);
@@ -58,15 +54,17 @@ pub(super) fn trigger_challenge_acks(is_selected: impl Fn(&Ipv4Addr) -> bool) ->
     Ok(())
 }
 
-/// The kernel fills in the length and the checksum of the IP header.
+/// The kernel fills in the length and the checksum of an IPv4 header. The TCP checksum is alike in both families.
 fn stray_syn(Connection { local, remote }: &Connection) -> Vec<u8> {
     const TCP: u8 = libc::IPPROTO_TCP as u8;
-    let addresses = [remote.ip().octets(), local.ip().octets()].concat();
+    let addresses = [octets(remote.ip()), octets(local.ip())].concat();
     let ports = [remote.port().to_be_bytes(), local.port().to_be_bytes()].concat();
     let (sequence_numbers, data_offset, window) = ([0; 8], 5 << 4, [0; 2]);
     let head = [&ports[..], &sequence_numbers, &[data_offset, SYN_AND_FIN], &window].concat();
     let checksum_input = [&addresses[..], &[0, TCP, 0, 20], &head].concat();
     let sum: u32 = checksum_input.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
     let checksum = !((sum % 0xffff) as u16);
-    [&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], &addresses[..], &head, &checksum.to_be_bytes(), &[0; 2]].concat()
+    let ip_header: &[u8] =
+        if local.is_ipv4() { &[0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0] } else { &[0x60, 0, 0, 0, 0, 20, TCP, 64] };
+    [ip_header, &addresses[..], &head, &checksum.to_be_bytes(), &[0; 2]].concat()
 }

@@ -4,11 +4,11 @@
 //! number of networks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use ipnet::Ipv4Net;
-use jaco_types::{Protocol, rule};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use jaco_types::{Ipv6Range, Protocol, rule};
 
 use super::expressions::Action::{
     Accept, Count, Dnat, DnatToAddress, DnatToPort, Drop, Jump, KeepSource, Masquerade, ResetTcp, Snat,
@@ -19,6 +19,7 @@ use super::expressions::Match::*;
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, interface_key, rule};
 use super::sandboxes::{self, SandboxPolicy};
+use crate::netlink::octets;
 
 /// All address ranges of the cluster.
 const CLUSTER_RANGES: &str = "inside";
@@ -28,6 +29,8 @@ const SCOPE: &str = "scope";
 const SAME_BRIDGE: &str = "same_bridge";
 /// The bridges of internal networks.
 const INTERNAL: &str = "internal";
+/// The bridges of networks with IPv6.
+const DUAL_STACK: &str = "dual_stack";
 
 /// The chains that count packets before and after the host's other firewalls, with their priorities. The first chain of
 /// each pair counts new connections through the WireGuard mesh, and the second counts DNS queries.
@@ -44,6 +47,8 @@ pub struct Policy {
     /// All address ranges of the cluster: `ipam_pool`, `mesh_cidr` and the static subnets from compose files. Sorted
     /// and without overlaps.
     pub cluster_ranges: Vec<Ipv4Net>,
+    /// The IPv6 ranges of this node's networks, sorted and without overlaps. If empty, the table has no IPv6 rules.
+    pub ipv6_ranges: Vec<Ipv6Net>,
     /// The range of the nodes' mesh addresses.
     pub mesh: Ipv4Net,
     /// The port on which the resolver listens.
@@ -74,6 +79,8 @@ pub struct Bridge {
     pub internal: bool,
     /// The first address of each of its network's subnets on other nodes.
     pub remote_subnets: BTreeSet<Ipv4Addr>,
+    /// The same for IPv6; `None` if the network has only IPv4.
+    pub remote_ipv6_subnets: Option<BTreeSet<Ipv6Addr>>,
 }
 
 /// A published port, or a range of them, that the kernel forwards.
@@ -81,12 +88,12 @@ pub struct Bridge {
 pub struct KernelPort {
     /// The transport protocol.
     pub protocol: Protocol,
-    /// The node's address, or `None` for all.
-    pub address: Option<Ipv4Addr>,
+    /// The node's address, or `None` for all in the family of the targets.
+    pub address: Option<IpAddr>,
     /// The ports on the node.
     pub ports: RangeInclusive<u16>,
     /// The replicas on this node. With several ports, each keeps its number.
-    pub targets: Vec<SocketAddrV4>,
+    pub targets: Vec<SocketAddr>,
 }
 
 pub(super) struct Table {
@@ -116,8 +123,10 @@ impl Set {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum SetKind {
     Ranges,
+    Ipv6Ranges,
     Interfaces,
     InterfaceAndAddress,
+    InterfaceAndIpv6Address,
     InterfacePairs,
     /// Populated by the kernel, with one state per address.
     Meters,
@@ -154,14 +163,26 @@ impl Policy {
     pub(super) fn table(&self) -> Table {
         let base = Chain::before_engine;
         let mut chains = vec![
-            base("prerouting", "filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW, prerouting()),
-            base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),
-            base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, forward()),
-            Chain { name: "to_inside", hook: None, rules: self.to_cluster() },
+            base(
+                "prerouting",
+                "filter",
+                libc::NF_INET_PRE_ROUTING,
+                libc::NF_IP_PRI_RAW,
+                self.dual_stack(self.prerouting()),
+            ),
+            base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.dual_stack(self.input())),
+            base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, self.dual_stack(forward())),
+            Chain { name: "to_inside", hook: None, rules: self.dual_stack(self.to_cluster()) },
             Chain { name: "from_sandbox", hook: None, rules: self.sandboxes.forward() },
             base("dstnat", "nat", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST, self.destination_nat()),
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
-            base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, self.source_nat()),
+            base(
+                "srcnat",
+                "nat",
+                libc::NF_INET_POST_ROUTING,
+                libc::NF_IP_PRI_NAT_SRC,
+                self.dual_stack(self.source_nat()),
+            ),
         ];
         for ([mesh_chain, query_chain], priority) in COUNTING_CHAINS {
             let count = |matches: &[_]| rule(matches, Count, "shows whether another firewall drops it");
@@ -173,6 +194,7 @@ impl Policy {
         }
         let mut sets = bridge_sets(&self.bridges);
         sets.push(ranges(CLUSTER_RANGES, &self.cluster_ranges));
+        sets.push(Set { kind: SetKind::Ipv6Ranges, ..ranges("inside6", &self.ipv6_ranges) });
         sets.push(ranges(sandboxes::BLOCKED, &self.sandboxes.blocked_ranges(&self.cluster_ranges)));
         sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
         if self.sandboxes.limits_connections {
@@ -208,6 +230,33 @@ impl Policy {
         Some(ElementChanges { removed, added })
     }
 
+    /// Follows each rule about the cluster's ranges or subnets with its IPv6 counterpart, so that both families are
+    /// isolated alike.
+    fn dual_stack(&self, rules: Vec<Rule>) -> Vec<Rule> {
+        let with_counterpart = |rule: Rule| {
+            let has_addresses = rule.matches.iter().any(|own| matches!(own, InSet(_, CLUSTER_RANGES) | SubnetIn(..)));
+            let ipv6 = (has_addresses && !self.ipv6_ranges.is_empty()).then(|| rule.for_ipv6(Ipv6Range::DEFAULT));
+            [rule].into_iter().chain(ipv6)
+        };
+        rules.into_iter().flat_map(with_counterpart).collect()
+    }
+
+    fn prerouting(&self) -> Vec<Rule> {
+        let ipv4_only: &[_] = match self.ipv6_ranges.is_empty() {
+            true => &[Is(In, AnyJaco), Ipv6],
+            false => &[Is(In, AnyBridge), Ipv6, InterfaceNotIn(DUAL_STACK)],
+        };
+        vec![
+            rule(ipv4_only, Drop, "a network without IPv6"),
+            rule(&[Is(In, AnyBridge), NoReversePath], Drop, "a source that a container has forged"),
+            rule(
+                &[IsNot(In, AnyJaco), IsNot(In, Loopback), InSet(Source, CLUSTER_RANGES)],
+                Drop,
+                "an inside source from outside",
+            ),
+        ]
+    }
+
     fn input(&self) -> Vec<Rule> {
         let mut rules = vec![
             rule(&[Is(In, Loopback)], Accept, "the host itself"),
@@ -229,6 +278,7 @@ impl Policy {
             rules.push(rule(&[Is(In, AnyBridge), ToPort(protocol, self.dns_port)], Accept, "the resolver"));
             rules.push(rule(&[ToPort(protocol, self.dns_port)], Drop, "the resolver, from outside"));
         }
+        rules.push(rule(&[InterfaceIn(DUAL_STACK), NeighborDiscovery], Accept, "finds the IPv6 gateway"));
         rules.push(rule(&[InterfaceIn(INTERNAL)], Drop, "from an internal network to the host"));
         rules
     }
@@ -291,18 +341,6 @@ impl Policy {
     }
 }
 
-fn prerouting() -> Vec<Rule> {
-    vec![
-        rule(&[Is(In, AnyJaco), Ipv6], Drop, "containers have IPv4 only"),
-        rule(&[Is(In, AnyBridge), NoReversePath], Drop, "a source that a container has forged"),
-        rule(
-            &[IsNot(In, AnyJaco), IsNot(In, Loopback), InSet(Source, CLUSTER_RANGES)],
-            Drop,
-            "an inside source from outside",
-        ),
-    ]
-}
-
 fn forward() -> Vec<Rule> {
     vec![
         rule(&[Is(In, Sandboxes)], Jump("from_sandbox"), "from a sandbox"),
@@ -324,11 +362,12 @@ fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
         let remaining = i32::try_from(port.targets.len() - position).unwrap_or(1);
         let (ports, action) = match port.ports.clone().into_inner() {
             (first, last) if first == last => (ToPort(port.protocol, first), Dnat(*target)),
-            (first, last) => (ToPorts(port.protocol, first, last), DnatToAddress(*target.ip())),
+            (first, last) => (ToPorts(port.protocol, first, last), DnatToAddress(target.ip())),
         };
-        let address = port.address.map(|address| ToAddress(address.into()));
+        let address = port.address.map(ToAddress);
         let matches = [ports].into_iter().chain(address).chain((remaining > 1).then_some(OneIn(remaining)));
-        Rule { matches: matches.collect(), action, comment: "keep_client_address" }
+        let ipv6 = target.is_ipv6().then_some(Ipv6Range::DEFAULT);
+        Rule { matches: matches.collect(), action, comment: "keep_client_address", ipv6 }
     })
 }
 
@@ -337,6 +376,8 @@ fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) 
     let mut scope = empty(SCOPE, SetKind::InterfaceAndAddress);
     let mut same_bridge = empty(SAME_BRIDGE, SetKind::InterfacePairs);
     let mut internal = empty(INTERNAL, SetKind::Interfaces);
+    let mut ipv6_scope = empty("scope6", SetKind::InterfaceAndIpv6Address);
+    let mut dual_stack = empty(DUAL_STACK, SetKind::Interfaces);
     for (name, bridge) in bridges {
         let name = interface_key(name);
         let element =
@@ -344,19 +385,27 @@ fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) 
         scope.elements.extend(bridge.remote_subnets.iter().map(|subnet| element(&subnet.octets())));
         same_bridge.elements.extend([element(&name)]);
         internal.elements.extend(bridge.internal.then(|| element(&[])));
+        if let Some(subnets) = &bridge.remote_ipv6_subnets {
+            ipv6_scope.elements.extend(subnets.iter().map(|subnet| element(&subnet.octets())));
+            dual_stack.elements.extend([element(&[])]);
+        }
     }
-    vec![scope, same_bridge, internal]
+    vec![scope, same_bridge, internal, ipv6_scope, dual_stack]
 }
 
-fn ranges(name: &'static str, ranges: &[Ipv4Net]) -> Set {
-    let element = |address: u32, ends_range| Element { key: address.to_be_bytes().to_vec(), ends_range };
+fn ranges(name: &'static str, ranges: &[impl Into<IpNet> + Copy]) -> Set {
+    let element = |address, ends_range| Element { key: octets(address), ends_range };
     let mut elements = BTreeMap::new();
-    for range in ranges {
+    for range in ranges.iter().copied().map(Into::<IpNet>::into) {
         // Merge adjacent ranges.
-        if elements.remove(&element(range.network().into(), true)).is_none() {
-            elements.insert(element(range.network().into(), false), String::new());
+        if elements.remove(&element(range.network(), true)).is_none() {
+            elements.insert(element(range.network(), false), String::new());
         }
-        elements.extend(u32::from(range.broadcast()).checked_add(1).map(|end| (element(end, true), String::new())));
+        let end = match range.broadcast() {
+            IpAddr::V4(last) => last.to_bits().checked_add(1).map(|end| Ipv4Addr::from_bits(end).into()),
+            IpAddr::V6(last) => last.to_bits().checked_add(1).map(|end| Ipv6Addr::from_bits(end).into()),
+        };
+        elements.extend(end.map(|end| (element(end, true), String::new())));
     }
     Set { name, kind: SetKind::Ranges, elements }
 }

@@ -80,7 +80,10 @@ impl LoopBody for Pass {
                 context.run_again_at(Instant::now() + CHAINS_INTERVAL);
             }
         }
-        let failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
+        let mut failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
+        if *self.host.has_ipv6.borrow() {
+            failure = failure.or(self.shared.helper.call(Request::EnsureIpv6AcceptRules).await.err());
+        }
         self.shared.has_tried_accept_rules.store(true, Ordering::Relaxed);
         self.finish_pass(failure).await
     }

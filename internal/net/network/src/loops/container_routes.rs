@@ -90,7 +90,7 @@ mod tests {
 
     /// Sets the desired routes of these runs to this remote subnet.
     fn want(node: &TestNode, instances: &[ContainerInstance], subnet: &str) {
-        let routes: ContainerRoutes = vec![(Ipv4Addr::new(10, 244, 0, 1), vec![subnet.parse().unwrap()])];
+        let routes: ContainerRoutes = vec![(Ipv4Addr::new(10, 244, 0, 1).into(), vec![subnet.parse().unwrap()])];
         node.host
             .container_routes
             .send_replace(instances.iter().map(|instance| (instance.clone(), routes.clone())).collect());

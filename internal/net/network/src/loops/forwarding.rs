@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::shared::Shared;
 
 const IP_FORWARD_PATH: &str = "/proc/sys/net/ipv4/ip_forward";
+const IPV6_FORWARD_PATH: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 const FORWARDING_DISABLED: &str = "IP forwarding is disabled, so container traffic is not forwarded; set net.ipv4.ip_forward=1, \
                    also in /etc/sysctl.d";
 
@@ -64,6 +65,7 @@ pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
     was_on: bool,
+    was_on_for_ipv6: bool,
     /// One for each direction of the WireGuard mesh and one for the resolver, because a firewall may block only one of
     /// them.
     drops: [Drops; 3],
@@ -73,7 +75,7 @@ pub(super) struct Pass {
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, was_on: false, drops: Default::default(), is_counting: false }
+        Pass { shared, host, was_on: false, was_on_for_ipv6: false, drops: Default::default(), is_counting: false }
     }
 
     /// Returns the reason to report.
@@ -88,21 +90,28 @@ impl Pass {
 
     /// Restores or reports disabled forwarding, in the calling thread's network namespace.
     fn repair(&mut self) -> io::Result<()> {
-        let mut is_on = std::fs::read_to_string(IP_FORWARD_PATH)?.trim() != "0";
-        if !is_on && self.was_on {
-            is_on = std::fs::write(IP_FORWARD_PATH, "1").is_ok();
-            tracing::warn!(
-                is_repaired = is_on,
-                "another process set net.ipv4.ip_forward=0; remove that setting from /etc/sysctl.d"
-            );
-        }
-        self.was_on = is_on;
+        let is_on = restore(IP_FORWARD_PATH, &mut self.was_on)?;
         // Forwarding is off until Docker has started, and a single node does not need it to reach its containers.
         let has_engine = self.shared.local.borrow().containers.is_some();
         let is_needed = has_engine && self.shared.options.store.view().count::<Node>() > 1;
         self.shared.report(NetworkProblem::Forwarding, (is_needed && !is_on).then_some(FORWARDING_DISABLED));
+        if *self.host.has_ipv6.borrow() {
+            crate::ipv6::keep_accepting_advertisements(&self.shared.options.data_dir)?;
+            restore(IPV6_FORWARD_PATH, &mut self.was_on_for_ipv6)?;
+        }
         Ok(())
     }
+}
+
+/// Enables a setting again if another process has disabled it. Returns whether it is enabled.
+fn restore(path: &str, was_on: &mut bool) -> io::Result<bool> {
+    let mut is_on = std::fs::read_to_string(path)?.trim() != "0";
+    if !is_on && *was_on {
+        is_on = std::fs::write(path, "1").is_ok();
+        tracing::warn!(is_repaired = is_on, "another process set {path} to 0; remove that setting from /etc/sysctl.d");
+    }
+    *was_on = is_on;
+    Ok(is_on)
 }
 
 impl LoopBody for Pass {

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use super::config::{KEEPALIVE_SECONDS, Peer, PublicKey};
 use super::key::PrivateKey;
 use crate::interfaces::MESH;
-use crate::netlink::{Attribute, DUMP, IPV4, Message, Received, Socket, bytes, nested, text};
+use crate::netlink::{Attribute, DUMP, Message, Received, Socket, bytes, family, nested, octets, text};
 
 /// Size of `struct genlmsghdr`.
 const HEADER: usize = 4;
@@ -95,12 +95,12 @@ impl KernelDevice {
         Ok(())
     }
 
-    fn ranges_by_peer(&self) -> io::Result<BTreeMap<PublicKey, BTreeSet<Ipv4Net>>> {
+    fn ranges_by_peer(&self) -> io::Result<BTreeMap<PublicKey, BTreeSet<IpNet>>> {
         let mut found: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for body in self.call(GET_DEVICE, DUMP, Vec::new())? {
             for (_, peer) in Received(&body).after(HEADER).get(DEVICE_PEERS).attributes() {
                 let ranges = peer.get(PEER_RANGES).attributes().filter_map(|(_, range)| {
-                    Ipv4Net::new(range.get(RANGE_ADDRESS).address()?, *range.get(RANGE_PREFIX).0.first()?).ok()
+                    IpNet::new(range.get(RANGE_ADDRESS).ip()?, *range.get(RANGE_PREFIX).0.first()?).ok()
                 });
                 found.entry(peer.get(PEER_KEY).array().unwrap_or_default()).or_default().extend(ranges);
             }
@@ -119,9 +119,9 @@ impl KernelDevice {
     }
 }
 
-fn range(range: &Ipv4Net) -> Attribute {
-    let family = bytes(RANGE_FAMILY, u16::from(IPV4).to_ne_bytes());
-    nested(0, [family, bytes(RANGE_ADDRESS, range.network().octets()), bytes(RANGE_PREFIX, [range.prefix_len()])])
+fn range(range: &IpNet) -> Attribute {
+    let family = bytes(RANGE_FAMILY, u16::from(family(range.addr())).to_ne_bytes());
+    nested(0, [family, bytes(RANGE_ADDRESS, octets(range.network())), bytes(RANGE_PREFIX, [range.prefix_len()])])
 }
 
 /// Encodes a `struct sockaddr_in` or `struct sockaddr_in6`.

@@ -7,7 +7,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use gotatun::noise::{TimerParams, Tunn, TunnResult};
 use gotatun::packet::{Packet, WgKind};
 use gotatun::tun::MtuWatcher;
 use gotatun::x25519;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use super::config::{KEEPALIVE_SECONDS, Peer, PublicKey};
 use super::key::PrivateKey;
@@ -29,10 +29,29 @@ const MAX_HANDSHAKES_PER_SECOND: u64 = 100;
 /// much longer after an outage.
 const HANDSHAKE_RETRY_DELAY: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(700)..=Duration::from_millis(1000);
-/// Offsets in the IPv4 header.
-const LENGTH: usize = 2;
-const SOURCE: usize = 12;
-const DESTINATION: usize = 16;
+
+/// The fields of an IP packet that the tunnels need.
+struct Header {
+    source: IpAddr,
+    destination: IpAddr,
+    /// The length of the packet, including the header.
+    length: usize,
+}
+
+impl Header {
+    fn read(packet: &[u8]) -> Option<Self> {
+        fn field<const N: usize>(packet: &[u8], offset: usize) -> Option<[u8; N]> {
+            packet.get(offset..)?.first_chunk().copied()
+        }
+        let length = |offset| field(packet, offset).map(u16::from_be_bytes).map(usize::from);
+        let (source, destination, length) = match packet.first()? >> 4 {
+            4 => (field::<4>(packet, 12)?.into(), field::<4>(packet, 16)?.into(), length(2)?),
+            6 => (field::<16>(packet, 8)?.into(), field::<16>(packet, 24)?.into(), 40 + length(4)?),
+            _ => return None,
+        };
+        Some(Header { source, destination, length })
+    }
+}
 
 /// A sink for encrypted datagrams.
 pub(super) trait Wire {
@@ -55,7 +74,7 @@ pub(super) struct Tunnels {
     limiter: Arc<RateLimiter>,
     tunnels: BTreeMap<PublicKey, Tunnel>,
     /// The ranges of all peers, by first address. They do not overlap.
-    ranges: BTreeMap<Ipv4Addr, (Ipv4Net, PublicKey)>,
+    ranges: BTreeMap<IpAddr, (IpNet, PublicKey)>,
     /// The indexes by which peers identify a tunnel in their packets.
     indexes: IndexTable,
     by_index: HashMap<u32, PublicKey>,
@@ -130,7 +149,8 @@ impl Tunnels {
 
     /// Sends an IP packet to the peer that owns its destination address.
     pub(super) fn encrypt(&mut self, packet: &[u8], wire: &mut impl Wire) {
-        let Some(tunnel) = self.owner(packet, DESTINATION).and_then(|key| self.tunnels.get_mut(&key)) else { return };
+        let owner = Header::read(packet).and_then(|header| self.owner(header.destination));
+        let Some(tunnel) = owner.and_then(|key| self.tunnels.get_mut(&key)) else { return };
         let mut mtu = MtuWatcher::new(tunnel.peer.mtu);
         let message = tunnel.protocol.handle_outgoing_packet(Packet::from_bytes(packet.into()), Some(&mut mtu));
         tunnel.send(message, &mut self.by_index, wire);
@@ -159,10 +179,10 @@ impl Tunnels {
             }
             TunnResult::WriteToTunnel(mut packet) => {
                 tunnel.endpoint = from;
+                let Header { source, length, .. } = Header::read(&packet)?;
                 // Strip the sender's padding.
-                let length = u16::from_be_bytes(*packet.get(LENGTH..)?.first_chunk()?);
-                packet.truncate(length.into());
-                let is_allowed_source = self.owner(&packet, SOURCE) == Some(key);
+                packet.truncate(length);
+                let is_allowed_source = self.owner(source) == Some(key);
                 if is_allowed_source { Some(packet) } else { None }
             }
         }
@@ -181,10 +201,7 @@ impl Tunnels {
         self.by_index.get(&index.get()).copied()
     }
 
-    /// Returns the peer that owns the address at this offset in an IPv4 packet.
-    fn owner(&self, packet: &[u8], offset: usize) -> Option<PublicKey> {
-        let header: &[u8; 20] = packet.first_chunk().filter(|header| header[0] >> 4 == 4)?;
-        let address = Ipv4Addr::from(*header[offset..].first_chunk::<4>()?);
+    fn owner(&self, address: IpAddr) -> Option<PublicKey> {
         let (_, (range, key)) = self.ranges.range(..=address).next_back()?;
         range.contains(&address).then_some(*key)
     }

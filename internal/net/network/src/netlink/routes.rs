@@ -1,12 +1,12 @@
-//! Reads the IPv4 routes in the main table and in Tailscale's table, and reconciles JACO's own routes in them.
+//! Reads the routes in the main table and in Tailscale's table, and reconciles JACO's own routes in them.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
-use super::{CREATE, DUMP, IPV4, Message, REPLACE, Received, Socket, bytes, if_present, nested};
+use super::{CREATE, DUMP, IPV4, IPV6, Message, REPLACE, Received, Socket, bytes, family, if_present, nested, octets};
 
 /// The protocol number that identifies JACO's routes: `ip route show proto 74`.
 const PROTOCOL: u8 = 74;
@@ -21,7 +21,7 @@ const LOOPBACK_INDEX: u32 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
-    pub(crate) to: Ipv4Net,
+    pub(crate) to: IpNet,
     pub(crate) metric: u32,
     pub(crate) next: NextHop,
 }
@@ -33,7 +33,7 @@ pub(crate) enum NextHop {
         source: Option<Ipv4Addr>,
         mtu: Option<u32>,
     },
-    Gateway(Ipv4Addr),
+    Gateway(IpAddr),
     Unreachable,
     /// A `throw` route in Tailscale's table, which passes the lookup on to the main table.
     BypassTailscale,
@@ -45,12 +45,13 @@ pub(crate) struct Routes {
     /// The routes in the main table that JACO did not create.
     pub(crate) foreign: Vec<Route>,
     /// The ranges that Tailscale routes.
-    pub(crate) tailscale: Vec<Ipv4Net>,
+    pub(crate) tailscale: Vec<IpNet>,
 }
 
 impl Socket {
     pub(crate) fn routes(&self) -> io::Result<Routes> {
-        let header = [[IPV4, 0, 0, 0], [0; 4], [0; 4]].concat();
+        // Without a family, the kernel lists them all.
+        let header = vec![0; HEADER];
         let responses =
             self.call(&[Message { kind: libc::RTM_GETROUTE, flags: DUMP, header, attributes: Vec::new() }])?;
         let mut routes = Routes::default();
@@ -109,30 +110,37 @@ struct ListedRoute {
 }
 
 fn read(body: Received<'_>) -> Option<ListedRoute> {
-    let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, kind] = body.array()?;
+    let [family, prefix, _source_prefix, _tos, table, protocol, _scope, kind] = body.array()?;
     // The kernel also lists cached entries for single addresses, such as their path MTU.
     if ![libc::RT_TABLE_MAIN, TAILSCALE_TABLE].contains(&table) || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
         return None;
     }
     let attributes = body.after(HEADER);
-    let next = match (attributes.get(libc::RTA_GATEWAY).address(), attributes.get(libc::RTA_OIF).number()) {
+    let next = match (attributes.get(libc::RTA_GATEWAY).ip(), attributes.get(libc::RTA_OIF).number()) {
         _ if kind == libc::RTN_THROW && table == TAILSCALE_TABLE => NextHop::BypassTailscale,
+        // In IPv6, such a route names the loopback interface.
+        _ if kind == libc::RTN_UNREACHABLE => NextHop::Unreachable,
         (Some(gateway), _) => NextHop::Gateway(gateway),
         (None, Some(index)) => NextHop::Link {
             index,
-            source: attributes.get(libc::RTA_PREFSRC).address(),
+            source: attributes.get(libc::RTA_PREFSRC).address().filter(|_| family == IPV4),
             mtu: attributes.get(libc::RTA_METRICS).get(RTAX_MTU).number(),
         },
         (None, None) => NextHop::Unreachable,
     };
-    let to = Ipv4Net::new(attributes.get(libc::RTA_DST).address().unwrap_or(Ipv4Addr::UNSPECIFIED), prefix).ok()?;
+    let unspecified = match family {
+        IPV4 => IpAddr::from(Ipv4Addr::UNSPECIFIED),
+        IPV6 => Ipv6Addr::UNSPECIFIED.into(),
+        _ => return None,
+    };
+    let to = IpNet::new(attributes.get(libc::RTA_DST).ip().unwrap_or(unspecified), prefix).ok()?;
     let metric = attributes.get(libc::RTA_PRIORITY).number().unwrap_or(0);
     Some(ListedRoute { route: Route { to, metric, next }, protocol, table })
 }
 
 fn message(kind: u16, flags: u16, route: &Route) -> Message {
     let mut attributes =
-        vec![bytes(libc::RTA_DST, route.to.network().octets()), bytes(libc::RTA_PRIORITY, route.metric.to_ne_bytes())];
+        vec![bytes(libc::RTA_DST, octets(route.to.network())), bytes(libc::RTA_PRIORITY, route.metric.to_ne_bytes())];
     let (scope, route_kind) = match route.next {
         NextHop::Link { index, source, mtu } => {
             attributes.push(bytes(libc::RTA_OIF, index.to_ne_bytes()));
@@ -141,12 +149,14 @@ fn message(kind: u16, flags: u16, route: &Route) -> Message {
             (libc::RT_SCOPE_LINK, libc::RTN_UNICAST)
         }
         NextHop::Gateway(gateway) => {
-            attributes.push(bytes(libc::RTA_GATEWAY, gateway.octets()));
+            attributes.push(bytes(libc::RTA_GATEWAY, octets(gateway)));
             (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNICAST)
         }
         NextHop::Unreachable => (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE),
         NextHop::BypassTailscale => (libc::RT_SCOPE_UNIVERSE, libc::RTN_THROW),
     };
-    let header = [[IPV4, route.to.prefix_len(), 0, 0], [route.table(), PROTOCOL, scope, route_kind], [0; 4]].concat();
+    let header =
+        [[family(route.to.addr()), route.to.prefix_len(), 0, 0], [route.table(), PROTOCOL, scope, route_kind], [0; 4]]
+            .concat();
     Message { kind, flags, header, attributes }
 }

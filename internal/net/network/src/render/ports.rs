@@ -1,7 +1,7 @@
 //! Derives the NAT rules for published ports. `docs/reference/published-ports.md` describes their effect.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use jaco_types::{
@@ -10,7 +10,7 @@ use jaco_types::{
 
 use super::Input;
 use crate::firewall::{KernelPort, TAILSCALE_PORT};
-use crate::local::{ipv4, spec_of};
+use crate::local::{ipv4, ipv6_address, spec_of};
 
 /// There is one rule per port and replica. Any further ports are left to the proxy.
 pub(super) const MAX_PORT_RULES: usize = 1024;
@@ -20,14 +20,18 @@ pub(super) fn kernel_ports(input: &Input<'_>) -> Vec<KernelPort> {
     // The limit must not close a port that the proxy does not serve.
     routes.sort_by_key(|port| port.binding.forwarding != Forwarding::DirectOnly);
     let mut ports = Vec::new();
-    for route in routes {
-        let targets = Vec::from_iter(local_targets(input, route));
-        let bound = route.binding.addresses.iter().copied().filter(|own| !own.is_loopback()).filter_map(ipv4).map(Some);
-        for address in bound.chain(route.binding.addresses.is_empty().then_some(None)).filter(|_| !targets.is_empty()) {
+    for (route, is_ipv6) in routes.into_iter().flat_map(|route| [(route, false), (route, true)]) {
+        let targets = Vec::from_iter(local_targets(input, route, is_ipv6));
+        let is_bound = |own: &IpAddr| !own.is_loopback() && own.is_ipv6() == is_ipv6;
+        let bound = route.binding.addresses.iter().copied().filter(is_bound).map(Some);
+        // In the older modes, `keep_client_address` applies only to IPv4.
+        let serves_ipv6 = input.local.serves_ipv6.unwrap_or(input.cluster.serves_ipv6);
+        let is_served = !is_ipv6 || (serves_ipv6 && route.binding.forwarding != Forwarding::Proxy);
+        let everywhere = (route.binding.addresses.is_empty() && is_served).then_some(None);
+        for address in bound.chain(everywhere).filter(|_| !targets.is_empty()) {
             ports.extend(free_ranges(input, route).into_iter().map(|ports| {
                 let same_port = route.binding.last_port.map(|_| *ports.start());
-                let target =
-                    |target: &SocketAddrV4| SocketAddrV4::new(*target.ip(), same_port.unwrap_or(target.port()));
+                let target = |target: &SocketAddr| SocketAddr::new(target.ip(), same_port.unwrap_or(target.port()));
                 let targets = targets.iter().map(target).collect();
                 KernelPort { protocol: route.protocol, address, ports, targets }
             }));
@@ -58,17 +62,25 @@ fn is_direct(input: &Input<'_>, port: &PortRoute) -> bool {
 }
 
 /// Returns the serving containers on this node, each with the container port of the revision that it runs.
-fn local_targets<'a>(input: &'a Input<'_>, port: &'a PortRoute) -> impl Iterator<Item = SocketAddrV4> {
+fn local_targets<'a>(input: &'a Input<'_>, port: &'a PortRoute, is_ipv6: bool) -> impl Iterator<Item = SocketAddr> {
     let replicas = input.view.on_node::<ReplicaDesired>(input.node);
     replicas.filter(|replica| replica.deployment == port.deployment && replica.service == port.service).filter_map(
-        |replica| {
+        move |replica| {
             let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
             let (container, endpoints) = observed.serving(replica).filter(|_| observed.node == input.node)?;
             let spec = input.view.spec(&port.deployment, observed.revision_of(replica, container));
-            let mut published =
-                spec.and_then(|spec| spec.services.get(&port.service)).into_iter().flat_map(|own| &own.ports);
+            let service = spec.and_then(|spec| spec.services.get(&port.service));
+            let mut published = service.into_iter().flat_map(|own| &own.ports);
             let own = published.find(|own| (own.protocol, own.host_port) == (port.protocol, port.host_port));
-            Some(SocketAddrV4::new(ipv4(endpoints.first()?.address)?, own.map_or(port.target, |own| own.target)))
+            let with_ipv6 = |network: JoinedNetwork| {
+                let endpoint = endpoints.iter().find(|endpoint| endpoint.network == network.key)?;
+                ipv6_address(input.view, input.node, &network, ipv4(endpoint.address)?)
+            };
+            let address = match is_ipv6 {
+                true => spec?.networks_of(service?).into_iter().find_map(with_ipv6)?,
+                false => ipv4(endpoints.first()?.address)?.into(),
+            };
+            Some(SocketAddr::new(address, own.map_or(port.target, |own| own.target)))
         },
     )
 }

@@ -55,7 +55,9 @@ impl Zones {
         self.drop_outdated(input);
         let missing = input.scopes.iter().filter(|(scope, _)| !self.by_scope.contains_key(**scope));
         let mut new_zones: BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)> = missing
-            .map(|(scope, subnets)| (*scope, (subnets, Zone::new(subnets.local.cidr, subnets.local.internal))))
+            .map(|(scope, subnets)| {
+                (*scope, (subnets, Zone::new(subnets.local.cidr, subnets.local.internal, subnets.local.ipv6)))
+            })
             .collect();
         for spec in specs {
             if new_zones.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
@@ -120,6 +122,7 @@ fn add_services(
                 name: name.as_str().to_ascii_lowercase(),
                 deployment: spec.name.as_str().to_ascii_lowercase(),
                 ports: ports(spec, name, service),
+                ipv6_address: network.attachment.ipv6_address,
                 replicas: replicas.iter().map(|desired| replica(input, suspect_or_lost, subnets, desired)).collect(),
             };
             let container = &service.container;

@@ -87,7 +87,10 @@ impl Target {
             container.container_name = None;
             container.hooks = Default::default();
             container.labels.insert(label::ONE_OFF.to_owned(), "true".to_owned());
-            container.networks.values_mut().for_each(|network| network.ipv4_address = None);
+            container
+                .networks
+                .values_mut()
+                .for_each(|network| (network.ipv4_address, network.ipv6_address) = (None, None));
         }
         spec
     }

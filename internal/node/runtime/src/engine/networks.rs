@@ -1,9 +1,9 @@
 //! Defines the Docker calls that manage networks.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 
 use super::{Call, Endpoint};
 
@@ -22,6 +22,8 @@ pub struct Network {
     pub subnet: Option<Ipv4Net>,
     /// The IP address of the bridge.
     pub gateway: Option<Ipv4Addr>,
+    /// The IPv6 subnet.
+    pub ipv6_subnet: Option<Ipv6Net>,
     /// Whether Docker isolates the network from everything outside this node.
     pub internal: bool,
     /// The IDs of the running containers in the network. Empty in network listings.
@@ -41,6 +43,8 @@ pub struct NewNetwork {
     pub subnet: Ipv4Net,
     /// The IP address of the bridge.
     pub gateway: Ipv4Addr,
+    /// The IPv6 subnet, and the bridge's address in it.
+    pub ipv6: Option<(Ipv6Net, Ipv6Addr)>,
 }
 
 /// The part of [`super::Engine`] that manages networks.

@@ -79,6 +79,8 @@ pub struct Endpoint {
     pub aliases: Vec<String>,
     /// The static IP address, or `None` to let Docker assign one at each start.
     pub address: Option<Ipv4Addr>,
+    /// The static IPv6 address, if the network has IPv6.
+    pub ipv6_address: Option<std::net::Ipv6Addr>,
 }
 
 /// A container's host resources and runtime settings: Docker's `HostConfig`.

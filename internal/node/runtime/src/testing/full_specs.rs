@@ -35,6 +35,7 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
         priority,
         gw_priority: 0,
         external: None,
+        ipv6: None,
     };
     ContainerSpec {
         image: image.to_owned(),

@@ -45,6 +45,7 @@ impl Networks for PlainNetworks {
                     let labels = [(label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone())].into();
                     self.engine
                         .create_network(NewNetwork {
+                            ipv6: None,
                             name,
                             labels,
                             options: BTreeMap::new(),

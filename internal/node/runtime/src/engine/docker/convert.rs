@@ -257,6 +257,8 @@ pub(super) fn inspected_network(inspected: NetworkInspect) -> Network {
 }
 
 pub(super) fn network(network: bollard::models::Network) -> Network {
+    let configs = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+    let ipv6_subnet = configs.filter_map(|config| config.subnet.as_ref()?.parse().ok()).next();
     let config = ipv4_config(network.ipam);
     Network {
         id: network.id.unwrap_or_default(),
@@ -265,6 +267,7 @@ pub(super) fn network(network: bollard::models::Network) -> Network {
         options: network.options.unwrap_or_default().into_iter().collect(),
         subnet: config.subnet.and_then(|subnet| subnet.parse().ok()),
         gateway: config.gateway.and_then(|gateway| gateway.parse().ok()),
+        ipv6_subnet,
         internal: network.internal.unwrap_or_default(),
         containers: Vec::new(),
     }

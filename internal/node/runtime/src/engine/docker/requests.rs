@@ -88,9 +88,12 @@ fn networking(networks: BTreeMap<String, Endpoint>) -> NetworkingConfig {
     NetworkingConfig { endpoints_config: Some(endpoints.collect()) }
 }
 
-pub(super) fn endpoint(Endpoint { aliases, address }: Endpoint) -> EndpointSettings {
-    let static_ipam =
-        address.map(|address| EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..Default::default() });
+pub(super) fn endpoint(Endpoint { aliases, address, ipv6_address }: Endpoint) -> EndpointSettings {
+    let static_ipam = address.map(|address| EndpointIpamConfig {
+        ipv4_address: Some(address.to_string()),
+        ipv6_address: ipv6_address.map(|address| address.to_string()),
+        ..Default::default()
+    });
     EndpointSettings { ipam_config: static_ipam, aliases: list(aliases), ..Default::default() }
 }
 
@@ -304,14 +307,15 @@ fn bind_options(propagation: Propagation) -> MountBindOptions {
     MountBindOptions { propagation: Some(propagation), ..Default::default() }
 }
 
-pub(super) fn network(NewNetwork { name, labels, options, subnet, gateway }: NewNetwork) -> NetworkCreateRequest {
-    let range =
-        IpamConfig { subnet: Some(subnet.to_string()), gateway: Some(gateway.to_string()), ..Default::default() };
+pub(super) fn network(NewNetwork { name, labels, options, subnet, gateway, ipv6 }: NewNetwork) -> NetworkCreateRequest {
+    let range = |subnet, gateway| IpamConfig { subnet: Some(subnet), gateway: Some(gateway), ..Default::default() };
+    let mut ranges = vec![range(subnet.to_string(), gateway.to_string())];
+    ranges.extend(ipv6.map(|(subnet, gateway)| range(subnet.to_string(), gateway.to_string())));
     NetworkCreateRequest {
         name,
         driver: Some("bridge".to_owned()),
-        enable_ipv6: Some(false),
-        ipam: Some(Ipam { driver: Some("default".to_owned()), config: Some(vec![range]), options: None }),
+        enable_ipv6: Some(ipv6.is_some()),
+        ipam: Some(Ipam { driver: Some("default".to_owned()), config: Some(ranges), options: None }),
         options: Some(options.into_iter().collect()),
         labels: Some(labels.into_iter().collect()),
         ..Default::default()

@@ -20,6 +20,7 @@ impl EngineNetworks for FakeEngine {
                 options: request.options,
                 subnet: Some(request.subnet),
                 gateway: Some(request.gateway),
+                ipv6_subnet: request.ipv6.map(|(subnet, _)| subnet),
                 ..Network::default()
             };
             state.networks.insert(request.name, network);
