@@ -9,11 +9,13 @@
 
 mod builds;
 mod compose_data;
+mod low_ports;
 mod manifest;
 mod other_deployments;
 mod previews;
 mod project_files;
 mod seeds;
+mod shared_networks;
 #[cfg(test)]
 mod tests;
 mod volume_names;
@@ -108,6 +110,8 @@ impl Admission {
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
         let Resolved { mut spec, mut remarks } = manifest::resolve_in_active_mode(&view, &mut request, limits)?;
+        remarks.extend(shared_networks::join(&view, &mut spec));
+        remarks.extend(low_ports::drop_denied(&view, &mut spec, requester.permissions));
         if request.is_preview {
             requester.deployments.check(&requester.identity, spec.name.as_str())?;
             let note =

@@ -52,8 +52,8 @@ pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Re
     Ok(Resolved { spec, remarks: diagnostics.iter().filter_map(remark).collect() })
 }
 
-/// Like [`resolve`], but keeps a deployment in the `compose-up` mode for a client that does not know that mode. Leaving it
-/// by accident would open mail ports through the proxy.
+/// Like [`resolve`], but keeps a deployment in the `compose-up` mode for a client that does not know that mode.
+/// Leaving it by accident would open mail ports through the proxy.
 pub(crate) fn resolve_in_active_mode(
     view: &jaco_state::View,
     request: &mut v1::ApplyRequest,

@@ -52,3 +52,15 @@ fn the_same_apply_is_admitted_or_rejected_by_what_the_nodes_report() {
     };
     assert_eq!(decide(vec![volume]).err().unwrap().code, ErrorCode::DataChoiceNeeded);
 }
+
+#[test]
+fn a_deployers_privileged_port_on_one_address_stays_closed_instead_of_failing_the_apply() {
+    let with_port = |port: &str| {
+        let compose = format!("services: {{dns: {{image: 'dns:1', ports: ['{port}', '127.0.0.1:8053:53']}}}}");
+        authorize("shop", &jaco_manifest::ParsingMode::ComposeUp.mark(&compose))
+    };
+    let admission = with_port("127.0.0.1:53:53").unwrap();
+    assert_eq!(Vec::from_iter(admission.spec.services["dns"].ports.iter().map(|port| port.host_port)), [8053]);
+    assert!(format!("{:?}", admission.remarks).contains("port 53 of dns: not published"));
+    assert_eq!(with_port("53:53").err().unwrap().code, ErrorCode::PrivilegeDenied);
+}
