@@ -50,6 +50,34 @@ a_rollout_drains_direct_connections_and_a_wide_range_is_forwarded() {
     jaco delete range --wait >/dev/null
 }
 
+the_first_project_keeps_a_loopback_port() {
+    local host
+    form_cluster
+    enter loopback
+    apply >/dev/null 2>&1
+    for host in host{1,2,3}; do
+        soon says compose.yaml on "$host" curl --silent --noproxy '*' 127.0.0.1:80
+        says 404 outside curl --silent --include --noproxy '*' "$(address "$host"):80"
+    done
+    echo 'deployment: second' >jaco.yaml
+    says 'port 80 of web: not published' apply
+    prints '[]' jq --compact-output '.ports // []' <(jaco get replica second-web-0 -o json)
+    jaco delete second --wait >/dev/null
+    jaco delete loopback --wait >/dev/null
+}
+
+pre_start_steps_finish_before_their_service_starts() {
+    form_cluster
+    enter steps
+    apply >/dev/null 2>&1
+    prints 'migrated 1 by 1000 started 1' inside web 'xargs </data/log'
+    apply -e ROUND=2 >/dev/null 2>&1
+    refuses web-pre-start-2 apply -e ROUND=3 -e RESULT=false
+    prints 'migrated 1 by 1000 started 1 migrated 2 by 1000 started 2' inside web 'head -n 4 /data/log | xargs'
+    prints 2 inside web 'printenv ROUND'
+    jaco delete steps --wait >/dev/null
+}
+
 # Prints whether each node relays for a client with a public address.
 relays() {
     local number
@@ -70,6 +98,8 @@ postfix_relays_for_no_stranger_on_any_node() {
     enter mail
     says 'closed for IPv6 clients and on nodes without a replica' apply
     soon prints '5 closed 1 denied' relays
+    says 'closed on nodes without a replica' apply -e IPV6=true
+    soon prints '4 closed 2 denied' relays
     # Through the proxy, it is an open relay.
     printf 'deployment: mail\nservices: [{name: postfix, keep_client_address: false}]\n' >jaco.yaml
     apply >/dev/null 2>&1
@@ -93,6 +123,10 @@ traefik_finds_its_services_in_two_projects_and_fails_over_with_them() {
     enter behind-traefik
     apply >/dev/null 2>&1
     soon traefik_serves host{1,2,3}
+    enter loopback
+    echo '{deployment: routed, routes: [{domain: a.test, service: web, port: 8000, tls: "off"}]}' >routed.yaml
+    says 'a route hides the client address' jaco apply routed.yaml --dry-run
+    enter behind-traefik
     host=$(node_of other)
     mapfile -t survivors < <(printf '%s\n' host{1,2,3} | grep -vx "$host")
     server=$(address "${survivors[0]}"):7000

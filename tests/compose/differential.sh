@@ -13,6 +13,8 @@ compare() {
     wait $!
     soon prints "$2" "observe_$1" host2
     soon prints "$2" "observe_$1" host1
+    jaco stop "$1" --wait >/dev/null
+    soon prints_nothing on host1 ss --no-header --listening --tcp --udp 'sport = 25 or ( sport >= 8000 and sport <= 8002 )'
     compose down --volumes --timeout 0
     jaco delete "$1" --wait >/dev/null
 }
@@ -70,4 +72,32 @@ shared
 512 1
 healthy
 exited"
+}
+
+observe_engine() {
+    local labeled='import json, socket
+engine = socket.socket(socket.AF_UNIX)
+engine.connect("/var/run/docker.sock")
+engine.send(b"GET /containers/json HTTP/1.0\r\n\r\n")
+containers = json.loads(engine.makefile().read().split("\n\n")[1])
+print(*(one["Labels"]["com.docker.compose.service"] for one in containers if "traefik.enable" in one["Labels"]))'
+    on "$1" docker exec client sh -c 'getent hosts server | tr -s " " | cut -d " " -f 1; python /peer.py ask fd00:28::10 8000
+        head -c 3 /dev/sensor | wc -c; grep NoNewPrivs /proc/self/status | cut -f 2'
+    on "$1" docker exec client python -c "$labeled"
+    on "$1" docker exec included sh -c 'env | grep -c ^SETTING_'
+    on "$1" sh -c 'docker ps -q --filter label=traefik.enable | xargs docker inspect --format "{{.HostConfig.LogConfig.Type}}"'
+}
+
+ipv6_devices_and_the_docker_socket_look_the_same() {
+    enter engine
+    cp "$peer" .
+    # Three copies of this file would exceed the size limit of a compose file.
+    seq --format "SETTING_%g=$(printf %0140d 0)" 600 >large.env
+    compare engine "fd00:28::10
+fd00:28::11
+3
+1
+server
+600
+local"
 }

@@ -7,6 +7,8 @@ mod compose;
 mod dns;
 mod faults;
 mod fixture;
+mod ipv6;
+mod lan;
 mod matrix;
 mod serving;
 mod wire;
@@ -27,6 +29,9 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     serving::a_new_cluster_serves_routes_and_ports_over_ipv6,
     serving::a_rollout_fails_no_request_on_any_node,
     serving::the_kernel_path_keeps_the_address_of_the_client,
+    ipv6::ipv6_leaves_from_the_hosts_address_except_from_internal_networks,
+    ipv6::a_published_port_shows_the_ipv6_client_once_its_network_has_ipv6,
+    ipv6::hosts_keep_their_advertised_ipv6_route_also_after_a_reboot,
     compose::an_external_network_joins_two_deployments,
     compose::a_fixed_subnet_is_on_one_node_and_served_by_all,
     compose::network_modes_work,

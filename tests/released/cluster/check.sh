@@ -113,6 +113,33 @@ has_todays_level() {
     soon prints "$todays" sh -c 'jaco cluster status -o json | jq .feature_level'
 }
 
+apply_late() { jaco apply --compose late/compose.yml --wait "$@"; }
+
+# On an upgraded node, while the others run the release.
+refuses_compose_up() {
+    ((LEVEL == 7)) || return 0
+    mkdir late
+    echo 'services: {web: {image: "jaco.test/web:1", pull_policy: never, ports: ["127.0.0.1:9099:8080"]}}
+networks: {default: {enable_ipv6: true}}' >late/compose.yml
+    refuses 'upgrade all nodes' apply_late --reading compose-up
+    refuses 'upgrade all nodes' jaco network create --ipv6 edge
+    says 'containers have IPv6 only with' apply_late
+}
+
+# The deployment of the mixed cluster opens its port only while it has opted in.
+opts_in_to_compose_up() {
+    ((LEVEL == 7)) || return 0
+    apply_late
+    refuses 'onnect' fetch 127.0.0.1:9099
+    apply_late --reading compose-up
+    soon says hello fetch 127.0.0.1:9099
+    soon says fd6a61636f00 jaco exec late/web cat /proc/net/if_inet6
+    jaco rollback late --wait
+    soon refuses 'onnect' fetch 127.0.0.1:9099
+    soon lacks fd6a61636f00 jaco exec late/web cat /proc/net/if_inet6
+    jaco delete late --wait
+}
+
 verify_backups() {
     says 'can be restored' shifted jaco backup verify backup.tar.gz --recovery-key-file recovery.key
     if ((LEVEL >= 6)); then says 'shop/orders*can be restored' shifted jaco backup verify sets --recovery-key-file recovery.key; fi

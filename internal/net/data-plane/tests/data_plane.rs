@@ -89,7 +89,12 @@ impl Host {
         };
         Table {
             routes: vec![RouteRule { domain: "a.example".to_owned(), ..RouteRule::default() }],
-            ports: vec![PortRule { protocol: Protocol::Tcp, host_port: self.port, backend: 0, addresses: Vec::new() }],
+            ports: vec![PortRule {
+                protocol: Protocol::Tcp,
+                host_port: self.port,
+                backend: 0,
+                addresses: Default::default(),
+            }],
             backends: vec![backend],
             dashboard: Some("ui.example".to_owned()),
             ..Table::default()

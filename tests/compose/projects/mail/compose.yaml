@@ -6,3 +6,7 @@ services:
     ports: ["25:25"]
     stop_grace_period: 1s
     restart: always
+
+networks:
+  default:
+    enable_ipv6: ${IPV6:-false}

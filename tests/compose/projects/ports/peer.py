@@ -20,24 +20,26 @@ class Tcp(socketserver.StreamRequestHandler):
     def handle(self):
         if self.rfile.readline() == b"slow\n":
             time.sleep(SLOW_SECONDS)
-        self.wfile.write(self.client_address[0].encode())
+        self.wfile.write(self.client_address[0].removeprefix("::ffff:").encode())
 
 
 class Udp(socketserver.DatagramRequestHandler):
     def handle(self):
-        self.wfile.write(self.client_address[0].encode())
+        self.wfile.write(self.client_address[0].removeprefix("::ffff:").encode())
 
 
 def serve(*ports):
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     for port in ports:
         for server, handler in (socketserver.ThreadingTCPServer, Tcp), (socketserver.UDPServer, Udp):
+            server.address_family = socket.AF_INET6
             threading.Thread(target=server(("", int(port)), handler).serve_forever).start()
     signal.pause()
 
 
 def answer(address, port, kind="tcp"):
-    with socket.socket(type=socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM) as client:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM) as client:
         client.settimeout(SLOW_SECONDS + 5 if kind == "slow" else 2)
         try:
             client.connect((address, int(port)))

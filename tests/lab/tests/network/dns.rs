@@ -1,7 +1,8 @@
 //! Tests DNS resolution from inside containers.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -13,12 +14,20 @@ use super::fixture::{Container, Fixture};
 
 /// Queries the server in the container's `resolv.conf`, and returns the response code and the addresses.
 pub(crate) fn look_up(container: &Container<'_>, name: &str) -> anyhow::Result<(ResponseCode, Vec<Ipv4Addr>)> {
+    query(container, name, RecordType::A)
+}
+
+fn query<T: FromStr>(
+    container: &Container<'_>,
+    name: &str,
+    kind: RecordType,
+) -> anyhow::Result<(ResponseCode, Vec<T>)> {
     let file = std::fs::read_to_string(container.host.path(&container.resolv_conf)?)?;
     let server: Ipv4Addr = file.split_whitespace().nth(1).context("no nameserver")?.parse()?;
     let socket = container.inside(|| UdpSocket::bind("0.0.0.0:0"))?;
     socket.set_read_timeout(Some(Duration::from_secs(3)))?;
     socket.connect((server, 53))?;
-    socket.send(&Message::query().add_query(Query::query(name.parse()?, RecordType::A)).to_vec()?)?;
+    socket.send(&Message::query().add_query(Query::query(name.parse()?, kind)).to_vec()?)?;
     let mut buffer = [0; 512];
     let length = socket.recv(&mut buffer).with_context(|| format!("{} asks for {name}", container.name))?;
     let response = Message::from_vec(&buffer[..length])?;
@@ -48,6 +57,12 @@ pub(crate) fn check_records(containers: &[Container<'_>]) -> anyhow::Result<()> 
             && found.first() == nearest.as_ref()
             && (code == ResponseCode::NXDomain) == wanted.is_empty();
         ensure!(is_right, "{} resolves {service} to {found:?} ({code}), not to {wanted:?}", client.name);
+        let shared = |replica: &Container<'_>| {
+            client.addresses.keys().rev().find_map(|network| replica.ipv6_addresses.get(network).copied())
+        };
+        let wanted: BTreeSet<Ipv6Addr> = replicas().filter_map(shared).collect();
+        let found = BTreeSet::from_iter(query(client, service, RecordType::AAAA)?.1);
+        ensure!(found == wanted, "{} resolves {service} to {found:?}, not to {wanted:?}", client.name);
     }
     Ok(())
 }

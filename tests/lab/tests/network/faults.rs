@@ -228,7 +228,7 @@ pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
 /// Host 3 gets the same policy manually, because with iptables-legacy, ufw needs kernel modules that some test machines
 /// lack.
 pub(crate) fn ufw_is_switched_on(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let ufw = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off
+    let ufw = "sed -i '/^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off
         ufw allow 7000:7001/tcp; ufw allow 51820/udp; ufw --force enable";
     let by_hand = "for match in '-i lo' '-i eth0' '-m conntrack --ctstate ESTABLISHED'; \
          do iptables -w -A INPUT $match -j ACCEPT; done

@@ -1,24 +1,26 @@
 //! Forms the cluster that all cases share, and finds its containers by querying Docker on each host.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 use jaco_lab::{Capability, Host, Lab, LabOptions, Shared, WEB_IMAGE, need};
 use serde_json::Value;
 
+use super::lan;
 use crate::support::cluster::{Cluster, check_error, cluster_status, expect_error, join, nodes, options};
 use crate::support::hosts::{project, shell, upgrade_engine, within};
 use crate::support::workload::apply;
 
 /// Every service has a replica on each host. The internal network sorts first by name, so Docker would give it the
-/// default route.
+/// default route. The blog has only IPv4.
 const SHOP: &str = "
 services:
   web: {$, deploy: {mode: global}, networks: [front]}
   api: {$, deploy: {mode: global}, networks: [back, front]}
   db: {$, deploy: {mode: global}, networks: [back]}
-networks: {front: {}, back: {internal: true}}";
+networks: {front: {enable_ipv6: true}, back: {internal: true, enable_ipv6: true}}";
 const BLOG: &str = "services: {web: {$, deploy: {mode: global}}}";
 const REPLICAS: usize = 12;
 
@@ -36,6 +38,7 @@ pub(crate) struct Container<'a> {
     pub(crate) service: Option<String>,
     /// The container's addresses, keyed by Docker network name.
     pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
+    pub(crate) ipv6_addresses: BTreeMap<String, Ipv6Addr>,
     pub(crate) resolv_conf: String,
     namespace: String,
 }
@@ -126,6 +129,8 @@ impl Fixture {
             cluster.add(number, 1)?;
         }
         cluster.wait_ready(&[1, 2, 3])?;
+        lan::add_addresses(&self.lab)?;
+        lan::with_router(&self.lab, || lan::wait_for_default_routes(&self.lab))?;
         self.deploy("shop", "", SHOP)?;
         self.deploy("blog", "", BLOG)?;
         self.wait_ready()
@@ -170,7 +175,6 @@ impl Fixture {
 fn container<'a>(host: &'a Host, inspected: &Value) -> Container<'a> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (labels, settings) = (&inspected["Config"]["Labels"], &inspected["NetworkSettings"]);
-    let networks = settings["Networks"].as_object().into_iter().flatten();
     Container {
         host,
         id: text(&inspected["Id"]),
@@ -178,10 +182,14 @@ fn container<'a>(host: &'a Host, inspected: &Value) -> Container<'a> {
         service: labels["jaco.service"]
             .as_str()
             .map(|service| format!("{service}.{}", text(&labels["jaco.deployment"]))),
-        addresses: networks
-            .filter_map(|(name, network)| Some((name.clone(), network["IPAddress"].as_str()?.parse().ok()?)))
-            .collect(),
+        addresses: addresses(settings, "IPAddress"),
+        ipv6_addresses: addresses(settings, "GlobalIPv6Address"),
         resolv_conf: text(&inspected["ResolvConfPath"]),
         namespace: text(&settings["SandboxKey"]),
     }
+}
+
+fn addresses<T: FromStr>(settings: &Value, key: &str) -> BTreeMap<String, T> {
+    let networks = settings["Networks"].as_object().into_iter().flatten();
+    networks.filter_map(|(name, network)| Some((name.clone(), network[key].as_str()?.parse().ok()?))).collect()
 }

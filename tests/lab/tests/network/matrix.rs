@@ -1,11 +1,11 @@
-//! Probes every pair of sender and address with TCP, UDP and ICMP.
+//! Probes every pair of sender and address with TCP, UDP and ICMP, over IPv4 and IPv6.
 //!
 //! The senders are the cluster's containers, the containers on docker0, the hosts, and a LAN neighbor with static
 //! routes. UDP and ICMP packets are counted at the receiver, so that a one-way leak is detected too.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,8 @@ use anyhow::ensure;
 use jaco_lab::{announce, pause};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::dns;
 use super::fixture::{Container, Fixture};
+use super::{dns, lan};
 use crate::support::hosts::{shell, within};
 
 const PORT: u16 = 7777;
@@ -32,7 +32,7 @@ enum Endpoint<'a> {
 struct Target<'a> {
     endpoint: Endpoint<'a>,
     network: &'a str,
-    address: Ipv4Addr,
+    address: IpAddr,
 }
 
 impl Endpoint<'_> {
@@ -79,7 +79,7 @@ fn expected(from: Endpoint<'_>, to: &Target<'_>, partitioned: Option<usize>) -> 
 /// Returns whether a container's own rules redirect an address. The container may still hold the address of a removed
 /// replica whose subnet now belongs to another network. Its packets then reach the replacement, which the matrix probes
 /// under its own address.
-fn is_redirected(from: Endpoint<'_>, address: Ipv4Addr) -> bool {
+fn is_redirected(from: Endpoint<'_>, address: IpAddr) -> bool {
     let Endpoint::Container(container) = from else { return false };
     let listed = container.inside(|| Command::new("nft").args(["list", "chain", "inet", "jaco", "output"]).output());
     listed.is_ok_and(|listed| String::from_utf8_lossy(&listed.stdout).contains(&format!("daddr {address} dnat ")))
@@ -97,28 +97,30 @@ struct Sockets {
 }
 
 impl Sockets {
-    fn open(targets: usize) -> io::Result<Self> {
-        let any = (Ipv4Addr::UNSPECIFIED, PORT);
-        let datagrams = [UdpSocket::bind(any)?, Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?.into()];
+    fn open(any: IpAddr, targets: usize) -> io::Result<Self> {
+        let domain = Domain::for_address((any, 0).into());
+        let icmp = if any.is_ipv4() { Protocol::ICMPV4 } else { Protocol::ICMPV6 };
+        let datagrams = [UdpSocket::bind((any, PORT))?, Socket::new(domain, Type::RAW, Some(icmp))?.into()];
         datagrams.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
-        let connections = (0..targets)
-            .map(|_| Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None))
-            .collect::<io::Result<_>>()?;
+        let connections =
+            (0..targets).map(|_| Socket::new(domain, Type::STREAM.nonblocking(), None)).collect::<io::Result<_>>()?;
         Ok(Sockets {
-            _listener: TcpListener::bind(any)?,
+            _listener: TcpListener::bind((any, PORT))?,
             datagrams,
-            sender: UdpSocket::bind("0.0.0.0:7776")?,
+            sender: UdpSocket::bind((any, 7776))?,
             connections,
         })
     }
 
     /// Sends one probe per transport. An error, such as a missing route, just means that nothing arrives.
-    fn send(&self, from: usize, to: usize, address: Ipv4Addr) {
+    fn send(&self, from: usize, to: usize, address: IpAddr) {
         let address = SocketAddr::from((address, PORT));
         let _ = self.connections[to].connect(&address.into());
-        // An ICMP echo request whose identifier encodes the pair.
-        let packet = [8, 0, !(8 + from as u8), !(to as u8), from as u8, to as u8, 0, 0];
-        [&self.sender, &self.datagrams[1]].iter().for_each(|socket| drop(socket.send_to(&packet, address)));
+        // An ICMP echo request whose identifier encodes the pair. For IPv6, the kernel replaces the checksum.
+        let kind = if address.is_ipv4() { 8 } else { 128 };
+        let packet = [kind, 0, !(8 + from as u8), !(to as u8), from as u8, to as u8, 0, 0];
+        drop(self.sender.send_to(&packet, address));
+        drop(self.datagrams[1].send_to(&packet, (address.ip(), 0)));
     }
 
     /// Records the sender, target and transport of every packet that has arrived.
@@ -126,9 +128,10 @@ impl Sockets {
         let connected = self.connections.iter().enumerate().filter(|(_, socket)| socket.peer_addr().is_ok());
         arrived.extend(connected.map(|(to, _)| (own, to, 0)));
         let mut buffer = [0; 64];
-        for (socket, (transport, header)) in self.datagrams.iter().zip([(1, 0), (2, 20)]) {
+        for (socket, transport) in self.datagrams.iter().zip([1, 2]) {
             while let Ok(length) = socket.recv(&mut buffer) {
-                if let Some(&[8, 0, _, _, from, to, 0, 0]) = buffer.get(header..length) {
+                // A raw IPv4 socket also returns the IP header.
+                if let Some(&[8 | 128, 0, _, _, from, to, 0, 0]) = buffer[..length].last_chunk() {
                     arrived.insert((from.into(), to.into(), transport));
                 }
             }
@@ -139,10 +142,12 @@ impl Sockets {
 fn targets<'a>(fixture: &Fixture, containers: &'a [Container<'a>]) -> anyhow::Result<Vec<Target<'a>>> {
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| container.service.is_some()) {
-        targets.extend(container.addresses.iter().map(|(network, address)| Target {
+        let ipv4 = container.addresses.iter().map(|(network, address)| (network, IpAddr::from(*address)));
+        let all = ipv4.chain(container.ipv6_addresses.iter().map(|(network, address)| (network, (*address).into())));
+        targets.extend(all.map(|(network, address)| Target {
             endpoint: Endpoint::Container(container),
             network,
-            address: *address,
+            address,
         }));
     }
     for host in fixture.lab.hosts() {
@@ -150,18 +155,28 @@ fn targets<'a>(fixture: &Fixture, containers: &'a [Container<'a>]) -> anyhow::Re
         targets.push(Target { endpoint: Endpoint::Host(host.number()), network: "the mesh", address });
     }
     let route = |target: &Target<'_>| {
-        Some(format!("ip route replace {} via {}\n", target.address, fixture.host(target.endpoint.host()?).address()))
+        let host = target.endpoint.host()?;
+        let via: IpAddr =
+            if target.address.is_ipv4() { fixture.host(host).address().into() } else { lan::address(host).into() };
+        Some(format!("ip route replace {} via {via}\n", target.address))
     };
+    lan::add_addresses(&fixture.lab)?;
     let routes: String = targets.iter().filter_map(route).collect();
     ensure!(Endpoint::Neighbor.inside(fixture, || Command::new("sh").args(["-ec", &routes]).status())?.success());
     Ok(targets)
 }
 
-/// Probes all pairs once. Returns the number of checks, the forbidden packets that arrived, and the allowed packets
-/// that did not.
-fn probe_all(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
+/// Probes all pairs once, in the IP family of `any`. Returns the number of checks, the forbidden packets that arrived,
+/// and the allowed packets that did not.
+fn probe_all(
+    fixture: &Fixture,
+    any: IpAddr,
+    partitioned: Option<usize>,
+) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
     let containers = fixture.containers()?;
-    let targets = targets(fixture, &containers)?;
+    let mut targets = targets(fixture, &containers)?;
+    targets.retain(|target| target.address.is_ipv4() == any.is_ipv4());
+    ensure!(targets.len() >= 9, "too few addresses in the family of {any}");
     let endpoints: Vec<Endpoint<'_>> = containers
         .iter()
         .map(Endpoint::Container)
@@ -170,7 +185,7 @@ fn probe_all(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<(u
         .collect();
     let sockets = endpoints
         .iter()
-        .map(|endpoint| endpoint.inside(fixture, || Sockets::open(targets.len())))
+        .map(|endpoint| endpoint.inside(fixture, || Sockets::open(any, targets.len())))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let (mut allowed, mut arrived, mut checks) = (BTreeSet::new(), BTreeSet::new(), 0);
     for (from, endpoint) in endpoints.iter().enumerate() {
@@ -188,11 +203,12 @@ fn probe_all(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<(u
     }
     let describe = |&(from, to, transport): &(usize, usize, usize)| {
         format!(
-            "{} from {} to {} in {}",
+            "{} from {} to {} in {} ({})",
             TRANSPORTS[transport],
             endpoints[from].name(),
             targets[to].endpoint.name(),
-            targets[to].network
+            targets[to].network,
+            targets[to].address
         )
     };
     let leaks =
@@ -202,13 +218,17 @@ fn probe_all(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<(u
 
 /// Waits until every allowed packet arrives. A forbidden packet fails the test immediately.
 pub(crate) fn check_addresses(fixture: &Fixture, partitioned: Option<usize>) -> anyhow::Result<usize> {
-    let (checks, leaks) = within(10, "all allowed packets arrive", || {
-        let (checks, leaks, missing) = probe_all(fixture, partitioned)?;
-        ensure!(missing.is_empty() || !leaks.is_empty(), "missing: {missing:#?}");
-        Ok((checks, leaks))
-    })?;
-    ensure!(leaks.is_empty(), "forbidden packets have arrived: {leaks:#?}");
-    Ok(checks)
+    let mut total = 0;
+    for any in [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()] {
+        let (checks, leaks) = within(10, "all allowed packets arrive", || {
+            let (checks, leaks, missing) = probe_all(fixture, any, partitioned)?;
+            ensure!(missing.is_empty() || !leaks.is_empty(), "missing: {missing:#?}");
+            Ok((checks, leaks))
+        })?;
+        ensure!(leaks.is_empty(), "forbidden packets have arrived: {leaks:#?}");
+        total += checks;
+    }
+    Ok(total)
 }
 
 /// Checks the whole matrix, by address and by DNS name.

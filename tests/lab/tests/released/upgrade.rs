@@ -51,6 +51,7 @@ fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
         containers(&nodes)
     );
 
+    stage.run(1, "opts_in_to_compose_up")?;
     stage.run(1, "shows_the_same; serves; admits_operators; has_its_orders")?;
     stage.run(1, "has_what_level_7_stores")?;
     if gets_the_mesh {
@@ -74,6 +75,9 @@ fn replace_daemons(stage: &Stage<'_>, paused_host: &AtomicUsize) -> anyhow::Resu
         cluster.host(number).start_jacod(&stage.options(number).set("default_monitor", "1s"))?;
         paused_host.store(0, SeqCst);
         cluster.wait_ready(&NODES)?;
+        if number == leader % 3 + 1 {
+            stage.run(number, "refuses_compose_up")?;
+        }
         // Let each mix of versions run for a while.
         sleep_for(Duration::from_secs(3));
     }

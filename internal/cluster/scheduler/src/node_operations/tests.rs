@@ -106,6 +106,7 @@ fn a_removal_waits_for_raft_and_ends_with_the_tombstone_and_free_subnets() {
             &jaco_types::NetworkName::new("default").unwrap(),
         ),
         fixed_gateway: None,
+        ipv6: None,
         internal: false,
         node: node_id("b"),
         cidr: "10.244.7.0/24".parse().unwrap(),

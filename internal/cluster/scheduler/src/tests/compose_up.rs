@@ -82,6 +82,19 @@ fn replicas_go_only_to_nodes_with_their_devices() {
 }
 
 #[test]
+fn a_global_service_leaves_a_node_only_once_it_reports_that_the_device_is_missing() {
+    let world = World::current(&["a", "b"]);
+    let zigbee = r#"{"devices": [{"host": "/dev/ttyUSB0", "container": "/dev/ttyUSB0", "permissions": "rw"}]}"#;
+    world.apply(up("shop", [("hub", with_placement(with_container(1, zigbee), Placement::Global))]));
+    for (name, has_device, expected) in [("a", true, "ab"), ("b", false, "a")] {
+        let exists = [(store_key("/dev/ttyUSB0"), has_device)].into();
+        world.put(HostPaths { node: node_id(name), exists, compose_projects: Default::default() });
+        world.settle();
+        assert_eq!(hosts_of(&world, &["shop"]), expected);
+    }
+}
+
+#[test]
 fn a_proxy_and_its_backends_share_a_node_and_fail_over_together() {
     let world = World::current(&["a", "b", "c"]);
     world.apply(up("shop", [("proxy", on_socket(service(1))), ("web", managed(service(2))), ("worker", service(2))]));
@@ -96,7 +109,7 @@ fn a_proxy_and_its_backends_share_a_node_and_fail_over_together() {
 fn backends_follow_the_proxy_of_another_deployment_and_it_follows_those_with_data() {
     let world = World::current(&["a", "b", "c"]);
     let edge = NetworkName::new("edge").unwrap();
-    world.commit(intent::create_network(&world.view(), &edge, "local").unwrap()).unwrap();
+    world.commit(intent::create_network(&world.view(), &edge, false, "local").unwrap()).unwrap();
     let on_edge = |replicas| with_container(replicas, r#"{"networks": {"edge": {"external": "edge"}}}"#);
     let deploy = |name, service| {
         world.apply(up(name, [("main", service)]));
@@ -121,7 +134,9 @@ fn backends_follow_the_proxy_of_another_deployment_and_it_follows_those_with_dat
 #[test]
 fn other_programs_on_the_socket_follow_the_proxy_and_agents_attract_nothing() {
     let world = World::current(&["a", "b", "c"]);
-    world.commit(intent::create_network(&world.view(), &NetworkName::new("edge").unwrap(), "local").unwrap()).unwrap();
+    world
+        .commit(intent::create_network(&world.view(), &NetworkName::new("edge").unwrap(), false, "local").unwrap())
+        .unwrap();
     let on_edge = |replicas| with_container(replicas, r#"{"networks": {"edge": {"external": "edge"}}}"#);
     let ports = vec![PublishedPort { protocol: Protocol::Tcp, host_port: 80, target: 80, binding: Default::default() }];
     for (name, service) in [
@@ -153,4 +168,49 @@ fn a_taken_loopback_port_is_skipped_and_overlapping_ranges_conflict() {
         Vec::from_iter(world.view().list::<PortRoute>().map(|port| port.deployment.to_string())),
         ["one", "rtp"]
     );
+}
+
+fn publishing(host_port: u16, binding: PortBinding, service: ServiceSpec) -> ServiceSpec {
+    let ports = vec![PublishedPort { protocol: Protocol::Tcp, host_port, target: host_port, binding }];
+    ServiceSpec { ports, ..service }
+}
+
+#[test]
+fn backends_follow_a_socket_proxy_and_one_that_cannot_is_reported() {
+    let world = World::current(&["a", "b", "c"]);
+    let edge = NetworkName::new("edge").unwrap();
+    world.commit(intent::create_network(&world.view(), &edge, false, "local").unwrap()).unwrap();
+    let on_edge = |replicas| with_container(replicas, r#"{"networks": {"edge": {"external": "edge"}}}"#);
+    let traefik = with_container(1, r#"{"networks": {"edge": {"external": "edge"}, "api": {}}}"#);
+    let filter = on_socket(with_container(1, r#"{"networks": {"api": {}}}"#));
+    world.apply(up("proxy", [("filter", filter), ("traefik", managed(publishing(80, Default::default(), traefik)))]));
+    world.settle();
+    world.apply(up("shop", [("web", managed(on_edge(3)))]));
+    world.settle();
+    assert_eq!(hosts_of(&world, &["proxy", "shop"]), "aaaaa");
+
+    let on_c = Placement::Hosts(vec![jaco_types::Hostname::new("c").unwrap()]);
+    world.apply(up("wiki", [("web", managed(with_placement(on_edge(1), on_c)))]));
+    world.settle();
+    let view = world.view();
+    let missed = ["shop", "wiki"].map(|name| {
+        let spec = view.active_spec(&jaco_testkit::deployment_name(name)).unwrap();
+        crate::proxy_that_misses(&view, spec, &service_name("web")).map(ToString::to_string)
+    });
+    assert_eq!(missed, [None, Some("proxy".to_owned())]);
+}
+
+#[test]
+fn a_mail_server_runs_on_the_node_with_its_address_while_that_is_up() {
+    let world = World::current(&["a", "b", "c"]);
+    let node = world.view().get::<jaco_types::Node>(&node_id("c").to_string()).unwrap().clone();
+    world.put(jaco_types::Node { public_addresses: [[203, 0, 113, 3].into()].into(), ..node });
+    let (addresses, forwarding) = (vec![[203, 0, 113, 3].into()], jaco_types::Forwarding::DirectOnly);
+    let binding = PortBinding { addresses, forwarding, last_port: None };
+    world.apply(up("mail", [("smtp", publishing(2525, binding, service(1)))]));
+    for (state, expected) in [(NodeState::Ready, "c"), (NodeState::Down, "a"), (NodeState::Ready, "c")] {
+        world.set_node("c", state);
+        world.settle();
+        assert_eq!(hosts_of(&world, &["mail"]), expected);
+    }
 }

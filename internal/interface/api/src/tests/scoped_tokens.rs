@@ -53,7 +53,7 @@ impl Fixture {
 
     /// Creates an external network and a cluster secret with this name.
     async fn share(&self, name: &str) {
-        let network = v1::ChangeNetworkRequest { name: name.into(), request_id: None };
+        let network = v1::ChangeNetworkRequest { name: name.into(), ..Default::default() };
         self.root.network_create(network, soon()).await.unwrap();
         let secret = v1::SetSecretRequest { name: name.into(), value: b"value".to_vec(), ..Default::default() };
         self.root.secret_set(secret, soon()).await.unwrap();

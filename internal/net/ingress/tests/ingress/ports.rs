@@ -332,8 +332,42 @@ async fn a_port_listens_only_on_its_addresses_and_follows_a_change() {
     let mut table = port_table(Protocol::Tcp, port, &[replica]);
     // The host does not have the last address.
     for (addresses, expected) in [("127.0.0.2 127.0.0.3 192.0.2.77", &[2, 3][..]), ("127.0.0.3", &[3]), ("", &[1])] {
-        table.ports[0].addresses = addresses.split_whitespace().map(|address| address.parse().unwrap()).collect();
+        table.ports[0].addresses.addresses =
+            addresses.split_whitespace().map(|address| address.parse().unwrap()).collect();
         ingress.apply(&table);
         jaco_testkit::eventually(addresses, async || open_on().await == expected).await;
     }
+}
+
+#[tokio::test]
+async fn a_port_that_the_kernel_forwards_is_served_on_loopback_and_still_detects_a_conflict() {
+    let mut replicas = JoinSet::new();
+    let replica = counting(&mut replicas).await;
+    let other_process = TcpListener::bind("127.0.0.2:0").await.unwrap();
+    let port = other_process.local_addr().unwrap().port();
+    let ingress = Ingress::start(Options { port_address: [0, 0, 0, 0].into(), ..options() }).unwrap();
+    let mut table = port_table(Protocol::Tcp, port, &[replica]);
+    table.ports[0].addresses.forwarding = jaco_types::Forwarding::DirectOnly;
+    ingress.apply(&table);
+    jaco_testkit::eventually("it is reported", async || !ingress.unavailable_ports().borrow().is_empty()).await;
+    drop(other_process);
+    assert_eq!(greeting(&mut connect(port).await).await, replica.port());
+    assert!(TcpStream::connect(("127.0.0.2", port)).await.is_err());
+}
+
+#[tokio::test]
+async fn only_a_proxied_port_leaves_ipv6_to_another_process() {
+    let mut replicas = JoinSet::new();
+    let replica = counting(&mut replicas).await;
+    let Ok(other_process) = TcpListener::bind("[::1]:0").await else {
+        return println!("SKIPPED only_a_proxied_port_leaves_ipv6_to_another_process: there is no IPv6");
+    };
+    let port = other_process.local_addr().unwrap().port();
+    let ingress = Ingress::start(Options { port_address: "::".parse().unwrap(), ..options() }).unwrap();
+    let mut table = port_table(Protocol::Tcp, port, &[replica]);
+    ingress.apply(&table);
+    assert_eq!(greeting(&mut connect(port).await).await, replica.port());
+    table.ports[0].addresses.forwarding = jaco_types::Forwarding::Direct;
+    ingress.apply(&table);
+    jaco_testkit::eventually("it is reported", async || !ingress.unavailable_ports().borrow().is_empty()).await;
 }

@@ -171,7 +171,7 @@ pub(crate) fn port_table(protocol: Protocol, host_port: u16, endpoints: &[Socket
     Table {
         down_nodes: Vec::new(),
         routes: Vec::new(),
-        ports: vec![PortRule { protocol, host_port, backend: 0, addresses: Vec::new() }],
+        ports: vec![PortRule { protocol, host_port, backend: 0, addresses: Default::default() }],
         backends: vec![backend(endpoints)],
         ..Table::default()
     }

@@ -217,7 +217,12 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
     let mut table = ca.table(&replica, &["a.example"]);
     for (position, host_port, address) in [(1, 80, service_http), (2, 443, service_https)] {
         table.backends.push(jaco_ingress::Backend { protocol: UpstreamProtocol::ProxyV2, ..backend(&[address]) });
-        table.ports.push(PortRule { protocol: Protocol::Tcp, host_port, backend: position, addresses: Vec::new() });
+        table.ports.push(PortRule {
+            protocol: Protocol::Tcp,
+            host_port,
+            backend: position,
+            addresses: Default::default(),
+        });
     }
     table.routes.push(RouteRule {
         domain: "own.example".into(),
@@ -250,6 +255,17 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
     let untrusted = raw(http, proxied).await;
     assert!(untrusted.starts_with("HTTP/1.1 400 "), "{untrusted:?}");
     assert!(ingress.stats().routes["own.example"].sent_bytes > 0);
+
+    for (address, is_served) in [([127, 0, 0, 2], false), ([127, 0, 0, 1], true)] {
+        table.ports.iter_mut().for_each(|port| port.addresses.addresses = vec![address.into()]);
+        ingress.apply(&table);
+        for (listener, url) in [(http, "http://rest.example"), (https, "https://rest.example")] {
+            assert_eq!(ca.curl(listener, url).await.contains("x-real-ip"), is_served, "{url} on {address:?}");
+        }
+        let (_trusting, http, _) =
+            serve(&table, Options { trusted_proxies: vec!["127.0.0.1/32".parse().unwrap()], ..options() });
+        assert_eq!(raw(http, proxied).await.contains("x-real-ip"), is_served, "a PROXY header names another address");
+    }
 }
 
 #[tokio::test]

@@ -100,6 +100,35 @@ async fn network_is_recreated_when_it_does_not_match_its_record_or_docker() {
     assert!(fixture.repair().await.unwrap().options.values().any(|value| value == "nat-unprotected"));
 }
 
+#[tokio::test]
+async fn network_is_recreated_when_ipv6_is_enabled_or_disabled() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let without = fixture.repair().await.unwrap();
+    fixture.cluster.want(crate::testing::dual_stack_shop(service(1, "{}")));
+    let with = fixture.repair().await.unwrap();
+    assert_eq!((with.subnet, with.ipv6_subnet), (without.subnet, "fd00::af4:0/122".parse().ok()));
+    fixture.cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
+    assert_eq!(fixture.repair().await.unwrap().ipv6_subnet, None);
+}
+
+#[tokio::test]
+async fn a_network_stays_as_it_is_while_another_has_its_new_ipv6_subnet() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let before = fixture.repair().await;
+    let ipv6 = NetworkSpec { ipv6: Some(Ipv6Range("fd00::/64".parse().unwrap())), ..NetworkSpec::default() };
+    let ensure = async |ipv4: &str, taken: &str| {
+        fixture.add_foreign("other", ipv4);
+        fixture.engine.state().networks.get_mut("other").unwrap().ipv6_subnet = taken.parse().ok();
+        fixture.bridges.ensure(fixture.cluster.view().cluster().unwrap(), &scope("shop/default"), &ipv6, None).await
+    };
+    let error = ensure("172.18.0.0/16", "fd00::/64").await.unwrap_err().to_string();
+    assert!(error.contains("Docker network other has fd00::/64"), "{error}");
+    assert_eq!(fixture.engine.state().networks.get(NAME), before.as_ref());
+    ensure("10.244.0.64/26", "fd00::af4:40/122").await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn full_subnet_is_reported_and_reservations_expire() {
     let fixture = Fixture::new();
@@ -125,7 +154,7 @@ async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_
     fixture.ensure().await.unwrap();
     fixture.engine.state().images.push(String::new());
     let id = fixture.engine.create_container("late", None, Default::default()).await.unwrap();
-    let old = container::endpoint("web", &[], "10.9.9.38".parse().ok());
+    let old = container::endpoint("web", &Default::default(), "10.9.9.38".parse().ok(), None);
     fixture.engine.connect(NAME, &id, old).await.unwrap();
     let known = vec![LocalContainer::from(&fixture.engine.state().containers[&id])];
     fixture.bridges.shared.set_local(|local| &mut local.containers, Some(known));
@@ -137,6 +166,31 @@ async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_
     assert!(subnet.contains(&first), "the engine would never start it with {first} in {subnet}");
     fixture.ensure().await.unwrap();
     assert_eq!(address(), first, "what the node knows of it is out of date");
+}
+
+/// The list of containers lags behind Docker, and may be from the moment when the container was disconnected.
+#[tokio::test]
+async fn the_address_of_a_reconnected_container_is_not_given_to_its_replacement() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let assign = || {
+        let view = fixture.cluster.view();
+        let replica = view.get::<ReplicaDesired>("shop-web-0").unwrap();
+        let assigned = fixture.bridges.assignments.assign(replica, view.active_spec(&replica.deployment).unwrap());
+        assigned.unwrap().addresses.into_values().next()
+    };
+    let address = assign();
+    let list = |addresses| {
+        let container = LocalContainer { addresses, ..fixture.cluster.container("shop-web-0") };
+        fixture.bridges.shared.set_local(|local| &mut local.containers, Some(vec![container]));
+        fixture.bridges.assignments.release_fulfilled_reservations();
+    };
+    list([(NAME.to_owned(), address)].into());
+    fixture.cluster.want(crate::testing::dual_stack_shop(service(1, "{}")));
+    fixture.repair().await;
+    list([(NAME.to_owned(), address)].into());
+    list(BTreeMap::new());
+    assert_ne!(assign(), address);
 }
 
 /// The runtime passes the spec of a one-off container with its command, and the spec of a replica with its placeholders

@@ -80,6 +80,20 @@ fn only_names_in_the_clients_own_networks_resolve() {
 }
 
 #[test]
+fn a_network_with_ipv6_has_aaaa_and_reverse_records() {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    cluster.run(crate::testing::dual_stack_shop(service(2, "{}")));
+    assert_eq!(lookup(&cluster, "web", RecordType::A, 0), "10.244.0.2 10.244.1.3");
+    assert_eq!(lookup(&cluster, "web", RecordType::AAAA, 0), "fd00::af4:2 fd00::af4:103");
+    assert_eq!(lookup(&cluster, "web", RecordType::MX, 0), "NoError");
+    let reverse = |address: &str| {
+        let name = Name::from(address.parse::<std::net::Ipv6Addr>().unwrap());
+        lookup(&cluster, &name.to_ascii(), RecordType::PTR, 0)
+    };
+    assert_eq!(["fd00::af4:103", "2001:db8::af4:103"].map(reverse), ["1.web.shop.jaco.internal.", "forwarded"]);
+}
+
+#[test]
 fn sandbox_resolves_external_names_but_no_cluster_names() {
     let sandbox_subnets = ["10.242.0.0/22".parse().unwrap()].into();
     let table = shop().world(&crate::local::LocalState { sandbox_subnets, ..Default::default() }).names;
@@ -215,8 +229,10 @@ proptest! {
 fn query_from_an_internal_network_is_not_forwarded_for_a_container_with_egress() {
     use super::table::{Client, Zone};
     let [front, back] = ["10.244.0.0/26", "10.244.0.64/26"].map(|subnet| subnet.parse().unwrap());
-    let client =
-        Client { zones: vec![Zone::new(front, false).into(), Zone::new(back, true).into()], ..Client::default() };
+    let client = Client {
+        zones: vec![Zone::new(front, false, None).into(), Zone::new(back, true, None).into()],
+        ..Client::default()
+    };
     assert!(client.may_forward_from(front) && !client.may_forward_from(back));
 }
 

@@ -2,6 +2,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use jaco_types::Ipv6Range;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::*;
@@ -10,10 +11,16 @@ use crate::testing::Namespace;
 
 fn policy(scopes: u32) -> Policy {
     let bridge = |number: u32| {
-        let remote_subnets = (0..4).map(|node| (0x0a00_0000 + (number * 4 + node) * 64).into()).collect();
+        let remote_subnets = BTreeSet::from_iter((0..4).map(|node| (0x0a00_0000 + (number * 4 + node) * 64).into()));
+        let ipv6 = remote_subnets.iter().map(|subnet| Ipv6Range::DEFAULT.address(*subnet)).collect();
         (
             format!("jaco-{number:010}"),
-            Bridge { comment: format!("shop/n{number}"), internal: number == 0, remote_subnets },
+            Bridge {
+                comment: format!("shop/n{number}"),
+                internal: number == 0,
+                remote_subnets,
+                remote_ipv6_subnets: (number % 2 == 1).then_some(ipv6),
+            },
         )
     };
     let protocol = jaco_types::Protocol::Udp;
@@ -21,6 +28,7 @@ fn policy(scopes: u32) -> Policy {
     Policy {
         resets_untracked: false,
         sandboxes: Default::default(),
+        ipv6_ranges: vec![Ipv6Range::DEFAULT.subnet("10.0.0.0/12".parse().unwrap())],
         cluster_ranges: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
         mesh: "10.16.0.0/16".parse().unwrap(),
         dns_port: 653,
@@ -28,6 +36,7 @@ fn policy(scopes: u32) -> Policy {
         ports: vec![
             KernelPort { protocol, address: None, ports: 9000..=9000, targets: Vec::clone(&targets) },
             KernelPort { protocol, address: Some([192, 0, 2, 1].into()), ports: 10000..=20000, targets },
+            KernelPort { protocol, address: None, ports: 9000..=9000, targets: vec!["[fd00::2]:80".parse().unwrap()] },
         ],
         masked_gateways: [([10, 0, 0, 1].into(), [10, 16, 0, 1].into())].into(),
         unmasked_containers: Default::default(),
@@ -70,6 +79,8 @@ fn every_external_change_is_detected_and_repaired() {
         r#"add element inet jaco scope { "jaco-0000000001" . 10.9.0.0 }"#,
         "flush set inet jaco internal",
         "flush set inet jaco inside",
+        "flush set inet jaco inside6",
+        "flush set inet jaco dual_stack",
     ] {
         assert!(!firewall.has_drifted(), "before {change}");
         namespace.shell(&format!("nft '{change}'"));
@@ -180,6 +191,7 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
             lost: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             inside: vec!["10.0.0.0/16".parse().unwrap()],
+            ipv6_ranges: BTreeSet::new(),
         };
         client.inside(|| rules.apply()).unwrap();
     };
@@ -255,9 +267,17 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
 
     let retire = |addresses: &[Ipv4Addr]| {
         let redirects = addresses.iter().map(|address| (*address, Redirect::To(successor))).collect();
-        let (lost, in_doubt, inside) = Default::default();
-        let rules =
-            container::ContainerRules { own, gateway, has_one_address: true, redirects, lost, in_doubt, inside };
+        let (lost, in_doubt, inside, ipv6_ranges) = Default::default();
+        let rules = container::ContainerRules {
+            own,
+            gateway,
+            has_one_address: true,
+            redirects,
+            lost,
+            in_doubt,
+            inside,
+            ipv6_ranges,
+        };
         client.inside(|| rules.apply()).unwrap();
     };
     let send_syn = |to| {
@@ -292,7 +312,7 @@ fn only_bridge_changes_yield_an_element_diff() {
         Some([changes.removed, changes.added].map(|sets| sets.iter().map(|set| set.elements.len()).sum::<usize>()))
     };
     assert_eq!(counts(&policy(2)), Some([0, 0]));
-    assert_eq!([counts(&policy(1)), counts(&policy(3))], [Some([5, 0]), Some([0, 5])]);
+    assert_eq!([counts(&policy(1)), counts(&policy(3))], [Some([10, 0]), Some([0, 5])]);
     let mut changed = policy(2);
     let bridge = changed.bridges.get_mut("jaco-0000000001").unwrap();
     bridge.internal = true;

@@ -1,12 +1,10 @@
 use jaco_testkit::deployment_spec;
-use jaco_types::{NodeState, Protocol, ServiceSpec};
-
-use std::net::SocketAddrV4;
+use jaco_types::{Ipv6Range, NetworkSpec, NodeState, Protocol, ServiceSpec};
 
 use jaco_types::{Forwarding, PortBinding, PortRoute};
 
 use super::*;
-use crate::testing::{TestCluster, fixed_network, scope, service};
+use crate::testing::{TestCluster, dual_stack_shop, fixed_network, scope, service};
 
 fn shop(web: ServiceSpec) -> TestCluster {
     let cluster = TestCluster::new(2, "10.244.0.0/22");
@@ -51,7 +49,7 @@ fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
         .policy
         .ports;
     assert_eq!((ports.len(), *ports[0].ports.start()), (ports::MAX_PORT_RULES, 2001));
-    assert_eq!(ports[0].targets, [SocketAddrV4::new(cluster.address("shop-web-0"), 80)]);
+    assert_eq!(ports[0].targets, [(cluster.address("shop-web-0"), 80).into()]);
 }
 
 #[test]
@@ -139,7 +137,11 @@ fn static_subnet_is_routed_to_the_last_responsive_node_that_allocated_it() {
     let cluster = in_mesh(3);
     let fixed: Ipv4Net = "172.28.0.0/24".parse().unwrap();
     let owners = |local: &LocalState| -> Vec<u64> {
-        peers(&cluster, local).iter().filter(|peer| peer.ranges.contains(&fixed)).map(|peer| peer.node.0).collect()
+        peers(&cluster, local)
+            .iter()
+            .filter(|peer| peer.ranges.contains(&fixed.into()))
+            .map(|peer| peer.node.0)
+            .collect()
     };
     for node in [3, 2] {
         cluster.allocate(node, &scope("shop/a"), &fixed_network("172.28.0.0/24")).unwrap();
@@ -148,14 +150,14 @@ fn static_subnet_is_routed_to_the_last_responsive_node_that_allocated_it() {
     cluster.set_state(2, NodeState::Unreachable);
     assert_eq!(owners(&LocalState::default()), [3]);
     let world = cluster.world(&LocalState::default());
-    assert!(world.policy.cluster_ranges.contains(&fixed) && world.unreachable.contains(&fixed));
+    assert!(world.policy.cluster_ranges.contains(&fixed) && world.unreachable.contains(&fixed.into()));
 
     let in_lan = LocalState { host_routes: vec!["172.28.0.0/16".parse().unwrap()], ..LocalState::default() };
     let world = cluster.world(&in_lan);
     assert!(
         owners(&in_lan).is_empty()
             && !world.policy.cluster_ranges.contains(&fixed)
-            && !world.unreachable.contains(&fixed)
+            && !world.unreachable.contains(&fixed.into())
     );
 }
 
@@ -276,4 +278,36 @@ fn a_deployment_in_an_older_mode_still_sees_the_gateway_of_a_shared_network() {
     let blog = deployment_spec("blog", [("web", publishing(on_edge, 80))]);
     cluster.run(jaco_types::DeploymentSpec { is_compose_up: true, ..blog });
     assert_eq!(unmasked(), [cluster.address("shop-web-0")]);
+}
+
+#[test]
+fn ipv6_subnets_are_routed_and_allowed_only_for_networks_that_this_node_has() {
+    let cluster = in_mesh(2);
+    let ipv6 = NetworkSpec { ipv6: Some(Ipv6Range::DEFAULT), ..NetworkSpec::default() };
+    cluster.allocate(2, &scope("blog/a"), &ipv6).unwrap();
+    assert_eq!(cluster.world(&LocalState::default()).policy.ipv6_ranges, []);
+    cluster.run(dual_stack_shop(service(2, "{}")));
+    let world = cluster.world(&LocalState::default());
+    assert_eq!(format!("{:?}", world.policy.ipv6_ranges), "[fd00::af4:0/112]");
+    assert!(world.unreachable.contains(&world.policy.ipv6_ranges[0].into()));
+    assert_eq!(
+        format!("{:?}", world.mesh.unwrap().peers[0].ranges),
+        "{10.244.1.0/24, 10.245.0.2/32, fd00::af4:140/122}"
+    );
+    let bridge = &world.policy.bridges[&scope("shop/default").bridge_name()];
+    assert_eq!(format!("{:?}", bridge.remote_ipv6_subnets), "Some({fd00::af4:140})");
+}
+
+#[test]
+fn a_direct_port_is_forwarded_over_ipv6_unless_the_node_serves_only_ipv4() {
+    let cluster = in_mesh(1);
+    cluster.run(dual_stack_shop(publishing("{}", 80)));
+    let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
+    let binding = PortBinding { forwarding: Forwarding::Direct, ..Default::default() };
+    cluster.put(PortRoute { protocol: Protocol::Tcp, host_port: 8080, deployment, service, target: 80, binding });
+    let targets = |serves_ipv6| {
+        let ports = cluster.world(&LocalState { serves_ipv6: Some(serves_ipv6), ..LocalState::default() }).policy.ports;
+        format!("{:?}", Vec::from_iter(ports.into_iter().flat_map(|port| port.targets)))
+    };
+    assert_eq!([true, false].map(targets), ["[10.244.0.2:80, [fd00::af4:2]:80]", "[10.244.0.2:80]"]);
 }

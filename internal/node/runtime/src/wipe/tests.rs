@@ -14,6 +14,7 @@ fn labels(cluster: &str) -> std::collections::BTreeMap<String, String> {
 async fn fill(engine: &Arc<FakeEngine>, cluster: &str) {
     engine
         .create_network(crate::engine::NewNetwork {
+            ipv6: None,
             name: format!("net-{cluster}"),
             labels: labels(cluster),
             options: Default::default(),

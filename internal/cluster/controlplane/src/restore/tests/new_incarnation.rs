@@ -42,6 +42,7 @@ fn old_cluster() -> Founded {
                 &jaco_types::NetworkName::new("default").unwrap(),
             ),
             fixed_gateway: None,
+            ipv6: None,
             internal: false,
             node: node.id,
             cidr,

@@ -90,7 +90,8 @@ fn each_port_gets_its_addresses_and_forwarding() {
         ("", "ports: ['127.0.0.1:8080:80', '[::1]:8080:80']", "8080 [127.0.0.1, ::1] Proxy"),
         ("", "ports: ['127.0.0.1:8080:80', '8080:80', '192.0.2.1:8080:80']", "8080 [] Direct"),
         ("", "ports: ['127.0.0.1:8080:81', '8080:80']", "8080 [] Direct, warning:ports.host_ip"),
-        ("", "ports: ['127.0.0.1:80:80']", "warning:ports.host_ip"),
+        ("", "ports: ['127.0.0.1:80:80']", "80 [127.0.0.1] Proxy, note:ports.ingress"),
+        ("", "ports: ['0.0.0.0:8080:80']", "8080 [] Direct, note:ports.wildcard"),
         ("", "ports: ['192.0.2.1:80:80']", "80 [192.0.2.1] DirectOnly, note:ports.ingress_address"),
         (proxied, "ports: ['10000-20000:10000-20000/udp']", "10000-20000 [] DirectOnly"),
     ] {
@@ -104,8 +105,8 @@ fn each_port_gets_its_addresses_and_forwarding() {
 }
 
 #[test]
-fn a_port_without_a_listener_requires_host_access() {
-    for (port, is_required) in [("192.0.2.1:5432:25", true), ("127.0.0.1:2525:25", false), ("5432:5432", false)] {
+fn of_the_high_ports_only_a_wide_range_requires_host_access() {
+    for (port, is_required) in [("2000-3000:2000-3000", true), ("192.0.2.1:5432:25", false), ("2525:25", false)] {
         let (spec, _) = up_with("", &with_web(&format!("ports: ['{port}']")));
         let access = jaco_types::HostAccess::of(&spec.services["web"], &spec, &Default::default());
         assert_eq!(!access.is_empty(), is_required, "{port}");
@@ -119,4 +120,37 @@ fn a_change_of_mode_replaces_only_the_containers_with_proxy_labels() {
     let (spec, _) = up_with("", compose);
     assert_ne!(spec.services["web"].hash(), older.services["web"].hash());
     assert_eq!(spec.services["db"].hash(), older.services["db"].hash());
+}
+
+#[test]
+fn a_network_gets_its_own_ipv6_subnet_or_the_default_range() {
+    let default = "fd6a:6163:6f00::/96";
+    let both = "ipam: {config: [{subnet: 172.28.0.0/24}, {subnet: 'fd00:1::/64'}]}";
+    let only = |subnet| format!("enable_ipv6: true, ipam: {{config: [{{subnet: '{subnet}'}}]}}");
+    for (network, address, expected) in [
+        ("enable_ipv6: false".to_owned(), "", String::new()),
+        ("enable_ipv6: true".to_owned(), "", default.to_owned()),
+        (only("2001:db8:1::/64"), "", "2001:db8:1::/64".to_owned()),
+        (only("fd00:1::/112"), "", format!("{default} warning:network.ipam.ipv6")),
+        (only("fe80::/64"), "", format!("{default} warning:network.ipam.ipv6")),
+        (only("::/0"), "", format!("{default} warning:network.ipam.ipv6")),
+        (only("fd00::/8"), "", format!("{default} warning:network.ipam.ipv6")),
+        (
+            format!("enable_ipv6: true, {both}"),
+            "fd00:1::",
+            "fd00:1::/64 note:network.ipam warning:networks.ipv6_address".to_owned(),
+        ),
+        (both.to_owned(), "", "note:network.ipam note:network.ipam.ipv6".to_owned()),
+        (format!("enable_ipv6: true, {both}"), "fd00:1::5", "fd00:1::/64 fd00:1::5 note:network.ipam".to_owned()),
+        (only("fd00:1::/64"), "fd00:1::5", "fd00:1::/64 warning:networks.ipv6_address".to_owned()),
+    ] {
+        let attachment = if address.is_empty() { String::new() } else { format!("ipv6_address: '{address}'") };
+        let compose = format!(
+            "services: {{web: {{image: a, networks: {{net: {{{attachment}}}}}}}}}\nnetworks: {{net: {{{network}}}}}"
+        );
+        let (spec, tags) = up_with("", &compose);
+        let range = spec.networks["net"].ipv6.map(|range| range.0.to_string());
+        let address = spec.services["web"].container.networks["net"].ipv6_address.map(|own| own.to_string());
+        assert_eq!(Vec::from_iter(range.into_iter().chain(address).chain(tags)).join(" "), expected, "{network}");
+    }
 }

@@ -122,7 +122,7 @@ async fn spoofed_datagrams_do_not_evict_a_proven_flow() {
         protocol: Protocol::Udp,
         host_port: ports[1],
         backend: 1,
-        addresses: Vec::new(),
+        addresses: Default::default(),
     });
     table.backends.push(backend(&[responder]));
     ingress.apply(&table);
@@ -183,7 +183,7 @@ async fn udp_flow_without_a_response_expires_early() {
         protocol: Protocol::Udp,
         host_port: ports[1],
         backend: 1,
-        addresses: Vec::new(),
+        addresses: Default::default(),
     });
     table.backends.push(backend(&[responder]));
     ingress.apply(&table);

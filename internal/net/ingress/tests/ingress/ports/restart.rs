@@ -159,8 +159,18 @@ async fn the_keeper_forgets_a_port_that_leaves_the_table_but_not_at_a_stop() {
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     let mut table = port_table(Protocol::Tcp, leaving, &[replica]);
-    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: staying, backend: 0, addresses: Vec::new() });
-    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: leaving, backend: 0, addresses: Vec::new() });
+    table.ports.push(PortRule {
+        protocol: Protocol::Tcp,
+        host_port: staying,
+        backend: 0,
+        addresses: Default::default(),
+    });
+    table.ports.push(PortRule {
+        protocol: Protocol::Udp,
+        host_port: leaving,
+        backend: 0,
+        addresses: Default::default(),
+    });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
     // A service manager may be slow to close its duplicates. They must not queue connections.
@@ -191,8 +201,18 @@ async fn inherited_port_missing_from_the_cluster_state_is_closed() {
     let keeper = Arc::new(Keeper::default());
     let ingress = take_over(&keeper, None);
     let mut table = port_table(Protocol::Tcp, listed, &[replica]);
-    table.ports.push(PortRule { protocol: Protocol::Tcp, host_port: unlisted, backend: 0, addresses: Vec::new() });
-    table.ports.push(PortRule { protocol: Protocol::Udp, host_port: unlisted, backend: 0, addresses: Vec::new() });
+    table.ports.push(PortRule {
+        protocol: Protocol::Tcp,
+        host_port: unlisted,
+        backend: 0,
+        addresses: Default::default(),
+    });
+    table.ports.push(PortRule {
+        protocol: Protocol::Udp,
+        host_port: unlisted,
+        backend: 0,
+        addresses: Default::default(),
+    });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
     ingress.stop(TEST_TIMEOUT).await;

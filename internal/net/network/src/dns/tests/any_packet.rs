@@ -23,8 +23,12 @@ pub(super) fn respond_to_packet(packet: &[u8]) -> Option<Vec<u8>> {
     };
     let ports = [(Protocol::Tcp, 80)].into();
     let replicas = (0..100).map(replica).collect();
-    let mut zone = Zone::new(subnet, false);
-    zone.add(Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, replicas }, [], None);
+    let mut zone = Zone::new(subnet, false, Some(jaco_types::Ipv6Range::DEFAULT));
+    zone.add(
+        Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, ipv6_address: None, replicas },
+        [],
+        None,
+    );
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
     let table = NameTable { cluster_ranges: vec![subnet], ..NameTable::default() };
     let answer = answer::from_table(&table, &client, &request, packet.len());

@@ -35,7 +35,7 @@ fn free_sockets() -> (DnsSockets, SocketAddr) {
 fn resolver(upstreams: Vec<SocketAddr>, timeout: Duration) -> (Resolver, SocketAddr) {
     let mut table = NameTable::default();
     for subnet in ["127.0.0.0/26", "127.0.1.0/26"].map(|subnet| subnet.parse::<Ipv4Net>().unwrap()) {
-        let client = Client { zones: vec![Arc::new(Zone::new(subnet, false))], ..Client::default() };
+        let client = Client { zones: vec![Arc::new(Zone::new(subnet, false, None))], ..Client::default() };
         table.by_subnet.insert(subnet.network(), (subnet, Arc::new(client)));
     }
     let (sockets, address) = free_sockets();

@@ -14,10 +14,10 @@ fn endpoint(number: u8) -> SocketAddr {
     ([192, 0, 2, number], 51820).into()
 }
 
-/// Node `n` has the range 10.244.n.0/24.
+/// Node `n` has the ranges 10.244.n.0/24 and fd0n::/64.
 fn peer(number: u8) -> Peer {
-    let (key, ranges) =
-        (PrivateKey([number; 32].into()).public(), [format!("10.244.{number}.0/24").parse().unwrap()].into());
+    let key = PrivateKey([number; 32].into()).public();
+    let ranges = [format!("10.244.{number}.0/24"), format!("fd0{number}::/64")].map(|own| own.parse().unwrap()).into();
     Peer {
         node: NodeId(number.into()),
         key,
@@ -77,6 +77,16 @@ fn replayed_corrupt_and_forged_packets_are_ignored_and_change_no_endpoint() {
         assert_eq!(deliver(&mut two, 66, &attack), Default::default());
     }
     assert_eq!(encrypt(&mut two, &packet(2, 1))[0].0, endpoint(1));
+}
+
+#[test]
+fn an_ipv6_packet_passes_without_padding_and_only_from_its_owner() {
+    let address = |node: u16| std::net::Ipv6Addr::new(0xfd00 + node, 0, 0, 0, 0, 0, 0, 2).octets();
+    let packet = |from, to| [&[0x60, 0, 0, 0, 0, 1, 17, 64], &address(from)[..], &address(to), &[42]].concat();
+    let (mut one, mut two, _) = connected();
+    assert_eq!(deliver(&mut two, 1, &encrypt(&mut one, &packet(1, 2))).0, [packet(1, 2)]);
+    assert_eq!(deliver(&mut two, 1, &encrypt(&mut one, &packet(3, 2))), Default::default());
+    assert_eq!(encrypt(&mut one, &packet(1, 3)), []);
 }
 
 #[test]

@@ -78,3 +78,14 @@ async fn exit_code_0_completes_a_service_unless_docker_stopped_it() {
     let seen = after(&fixture, 3600).await;
     assert_eq!((seen.state, seen.restart_count), (ReplicaState::Completed, 3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_images_own_stop_signal_does_not_complete_a_service() {
+    let service = ServiceSpec { restart: RestartMode::UnlessCompleted, ..testing::service("image") };
+    let fixture = started(service, None).await;
+    // Apache's image stops with SIGWINCH.
+    fixture.engine.signal(NAME, 28);
+    fixture.engine.exit(NAME, 0);
+    let seen = after(&fixture, 30).await;
+    assert_eq!((seen.state, seen.restart_count), (ReplicaState::Running, 1));
+}

@@ -178,6 +178,7 @@ async fn the_container_of_a_replica_is_requested_as_recorded() {
     let recorder = Recorder::new();
     let addressing = Addressing {
         addresses: [(NetworkName::new("back").unwrap(), [10, 244, 0, 2].into())].into(),
+        ipv6: Default::default(),
         resolv_conf: Some("/run/jaco/resolv.conf".to_owned()),
         resolver: Some([10, 244, 0, 1].into()),
     };

@@ -1,0 +1,2 @@
+deployment: engine
+allow_privileged: true
