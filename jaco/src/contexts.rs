@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 use jaco_client::RemoteOptions;
 use jaco_client::secrets::ClientCertificate;
+use jaco_client::ssh::Destination;
+use jaco_proto::v1::{NodeInfo, NodeState};
 use jaco_types::{ErrorCode, UserError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -21,7 +23,10 @@ use crate::private_file;
 
 mod pending;
 
-pub use pending::{IssuedCertificates, PendingContext};
+pub use pending::{IssuedCertificates, PendingContext, default_name};
+
+/// If this many nodes are down, the cluster has no quorum either.
+const MAX_LEARNED_ADDRESSES: usize = 7;
 
 /// The contents of the clusters file.
 #[derive(Default, Serialize, Deserialize)]
@@ -43,6 +48,9 @@ pub struct Context {
     pub name: String,
     /// Node addresses as `host:port`. The first node that responds is used.
     pub server_addrs: Vec<String>,
+    /// The SSH servers through which the nodes are reached. Empty for direct connections.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ssh: Vec<String>,
     /// The name or address that node certificates must contain, if it differs from the host in `server_addrs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
@@ -80,6 +88,7 @@ impl Context {
     pub fn remote_options(&self) -> RemoteOptions {
         RemoteOptions {
             servers: self.server_addrs.join(","),
+            ssh: self.ssh.clone(),
             server_name: self.server_name.clone(),
             token: self.token.clone(),
             ca_cert: self.ca_cert_path.clone(),
@@ -88,16 +97,27 @@ impl Context {
         }
     }
 
-    /// Adds newly joined nodes, if the context connects directly to the nodes' own addresses. Returns whether any were
-    /// added.
-    pub fn add_nodes(&mut self, nodes: &[&str]) -> bool {
-        let is_direct =
-            self.server_name.is_none() && self.server_addrs.iter().any(|address| nodes.contains(&address.as_str()));
-        let is_new =
-            |node: &&&str| is_direct && !node.is_empty() && !self.server_addrs.iter().any(|known| known == **node);
-        let new: Vec<String> = nodes.iter().filter(is_new).map(|node| (*node).to_owned()).collect();
-        self.server_addrs.extend_from_slice(&new);
-        !new.is_empty()
+    /// Follows the cluster's nodes, if the context connects to their own addresses and not to a gateway. Returns whether
+    /// the addresses changed.
+    pub fn learn_addresses(&mut self, nodes: &[NodeInfo]) -> bool {
+        let is_node = |address: &String| nodes.iter().any(|node| node.grpc_address == *address);
+        if self.server_name.is_some() || !self.server_addrs.iter().any(is_node) {
+            return false;
+        }
+        let position = |node: &NodeInfo| self.server_addrs.iter().position(|known| *known == node.grpc_address);
+        let mut nodes = Vec::from_iter(nodes.iter().filter(|node| !node.grpc_address.is_empty()));
+        nodes.sort_by_key(|node| (node.status() != NodeState::Ready, position(node).unwrap_or(usize::MAX)));
+        // Any other entry was either chosen by the user or belongs to a former node. Neither should be tried first.
+        let others = self.server_addrs.iter().filter(|address| !is_node(address)).take(MAX_LEARNED_ADDRESSES);
+        let learned = nodes.iter().take(MAX_LEARNED_ADDRESSES).map(|node| &node.grpc_address);
+        let addresses = Vec::from_iter(learned.chain(others).cloned());
+        std::mem::replace(&mut self.server_addrs, addresses) != self.server_addrs
+    }
+
+    /// Adds SSH servers to tunnel through.
+    pub fn add_ssh(&mut self, destinations: &[Destination]) {
+        let new = destinations.iter().map(Destination::to_string).filter(|new| !self.ssh.contains(new));
+        self.ssh.extend(Vec::from_iter(new));
     }
 
     /// Replaces a removed node's address with those of all other nodes, so that the context keeps working even if it
@@ -147,6 +167,18 @@ pub struct ContextFile {
 pub fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && !name.starts_with('.') && name.chars().all(is_allowed)
+}
+
+/// Rejects an unusable name. The context's certificates are stored in a directory with this name, next to the clusters
+/// file.
+pub fn check_name(name: &str) -> Result<(), UserError> {
+    if is_valid_name(name) && name != "clusters.yaml" {
+        return Ok(());
+    }
+    let text = format!(
+        "invalid context name {name:?}; use --name to choose one that contains only letters, digits, `-`, `_` and `.`"
+    );
+    Err(UserError::new(ErrorCode::Usage, text))
 }
 
 impl Clusters {
@@ -259,6 +291,7 @@ impl ContextFile {
             client_key_path: self.client_key.as_deref().map(|pem| put("client.key", pem)).transpose()?,
             name: self.name,
             server_addrs: self.server_addrs,
+            ssh: Vec::new(),
             server_name: self.server_name,
             token: self.token,
         })

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use jaco_client::secrets::ClientCertificate;
 use jaco_client::{Client, Deadline, Endpoint, EndpointOptions, Staleness};
 use jaco_output::report::json_warning;
+use jaco_proto::v1::ClusterStatusRequest;
 use jaco_types::{ErrorCode, UserError};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::Level;
@@ -26,6 +27,7 @@ use crate::{terminal, transport};
 
 /// Every command warns about a client certificate that expires within this period.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
+const LEARN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The context of one `jaco` invocation.
 pub struct Invocation<'a> {
@@ -97,7 +99,9 @@ impl<'a> Invocation<'a> {
                 format!("connecting to {endpoint_name} timed out after {after} (--timeout)"),
             )
         })?;
-        Ok(connected?.with_staleness(self.staleness.clone()))
+        let client = connected?;
+        self.learn_addresses(&client).await;
+        Ok(client.with_staleness(self.staleness.clone()))
     }
 
     /// Returns whether commands go to the local daemon's control socket.
@@ -119,19 +123,28 @@ impl<'a> Invocation<'a> {
         }
         let verb = if remaining_time.is_some() { "expires" } else { "expired" };
         let identity = certificate.identity;
-        self.warn(&format!(
-            "the client certificate for {identity} {verb} on {}; an admin can issue a new one with `jaco token \
-             revoke {identity}` and `jaco token issue --name {identity} --context-file <path>`",
-            timestamp_seconds(certificate.not_after_ms)
-        ));
+        let advice = match options.remote.as_ref().and_then(|remote| remote.ssh.first()) {
+            Some(server) => format!("get a new one with `jaco context import --ssh {server} --replace`"),
+            None => format!(
+                "an admin can issue a new one with `jaco token revoke {identity}` and `jaco token issue --name \
+                 {identity} --context-file <path>`"
+            ),
+        };
+        let date = timestamp_seconds(certificate.not_after_ms);
+        self.warn(&format!("the client certificate for {identity} {verb} on {date}; {advice}"));
     }
 
     /// Connects to the control socket, for commands that work only on the node itself. Remote settings in the
     /// environment are ignored, because they are meant for other commands.
     pub async fn connect_locally(&self) -> Result<Client, UserError> {
         self.reject_remote_flags()?;
-        let socket = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
-        Client::connect(Endpoint::from_options(&EndpointOptions { socket, remote: None })?).await
+        Client::connect(Endpoint::Socket(self.socket())).await
+    }
+
+    /// Returns the path of the control socket.
+    pub fn socket(&self) -> PathBuf {
+        let given = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
+        given.unwrap_or_else(|| jaco_client::DEFAULT_SOCKET.into())
     }
 
     /// Rejects `--server` and `--context`, for commands that work only on the node itself.
@@ -174,7 +187,7 @@ impl<'a> Invocation<'a> {
 
     /// Replaces a removed node with all other nodes in the active context, which may have listed only the removed one.
     pub fn replace_node_in_context(&self, removed: &str, remaining: Vec<String>) -> Result<(), Failure> {
-        let Some(mut in_use) = transport::context_in_use(self.global, self.environment)? else { return Ok(()) };
+        let Some(mut in_use) = self.context()? else { return Ok(()) };
         if let Some(context) = in_use.clusters.find_mut(&in_use.name) {
             context.replace_node(removed, remaining);
             in_use.clusters.write(&in_use.path)?;
@@ -182,14 +195,25 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
-    /// Adds newly joined nodes to the active context, so that it keeps working when its first server is down. Write
-    /// errors are ignored, because the command itself is read-only.
-    pub fn add_nodes_to_context(&self, nodes: &[jaco_proto::v1::NodeInfo]) {
-        let Ok(Some(mut in_use)) = transport::context_in_use(self.global, self.environment) else { return };
-        let addresses = Vec::from_iter(nodes.iter().map(|node| node.grpc_address.as_str()));
-        if in_use.clusters.find_mut(&in_use.name).is_some_and(|context| context.add_nodes(&addresses)) {
-            let _ignored = in_use.clusters.write(&in_use.path);
-        }
+    /// Returns the context that the command uses, if any.
+    pub fn context(&self) -> Result<Option<transport::ContextInUse>, UserError> {
+        transport::context_in_use(self.global, self.environment)
+    }
+
+    /// Stores the nodes' addresses in the active context, so that it keeps working as nodes fail and are replaced.
+    /// Errors are ignored, because the command does not depend on this.
+    pub async fn learn_addresses(&self, client: &Client) -> Option<()> {
+        self.context().ok()??;
+        let status = client.cluster_status(ClusterStatusRequest {}, Deadline::after(LEARN_TIMEOUT)).await.ok()?;
+        // Read the file again, because another command may have changed it during the call.
+        let mut in_use = self.context().ok()??;
+        let has_changed = in_use.clusters.find_mut(&in_use.name)?.learn_addresses(&status.nodes);
+        has_changed.then(|| in_use.clusters.write(&in_use.path).ok())?
+    }
+
+    /// Returns the values of `--server` and `--server-name`.
+    pub fn server_flags(&self) -> (Option<&str>, Option<&str>) {
+        (self.global.server.as_deref(), self.global.server_name.as_deref())
     }
 
     /// Returns the printer for this command's results.

@@ -141,7 +141,7 @@ fn with_credentials(
         (environment("JACO_CA_CERT").map(PathBuf::from), environment("JACO_CA_FINGERPRINT"))
     };
     let server_name = global.server_name.clone().or(base.server_name).or_else(|| environment("JACO_SERVER_NAME"));
-    RemoteOptions { servers: base.servers, server_name, token, ca_cert, ca_fingerprint, certificate }
+    RemoteOptions { servers: base.servers, ssh: base.ssh, server_name, token, ca_cert, ca_fingerprint, certificate }
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets::{self, PendingCertificate};
 use jaco_proto::v1::{
-    self, ClusterStatusRequest, ClusterStatusResponse, IssueTokenRequest, IssueTokenResponse, ListTokensRequest,
-    RevokeTokenRequest, TokenLimit,
+    self, ClusterStatusRequest, IssueTokenRequest, IssueTokenResponse, ListTokensRequest, RevokeTokenRequest,
+    TokenLimit,
 };
 use jaco_types::{DeploymentLimit, ErrorCode, UserError};
 
@@ -183,8 +183,9 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         }
     };
     let write_result = pending.map_or(Ok(()), |pending| pending.finish(&response));
-    let write_result = write_result
-        .and(context.map_or(Ok(()), |(pending_request, cluster)| pending_request.write(signed(cluster, &response))));
+    let write_result = write_result.and(context.map_or(Ok(()), |(pending_request, cluster)| {
+        pending_request.write(IssuedCertificates::of_token(cluster, &response))
+    }));
     let view = Issued {
         identity: response.identity,
         token: token.reveal().to_string(),
@@ -202,16 +203,6 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         invocation.note(&format!("{} {}", view.identity, describe_permissions(arguments.role)));
     }
     Ok(write_result?)
-}
-
-fn signed(cluster: ClusterStatusResponse, response: &IssueTokenResponse) -> IssuedCertificates {
-    IssuedCertificates {
-        cluster_id: cluster.cluster_id,
-        cluster_name: cluster.cluster_name,
-        servers: cluster.nodes.into_iter().map(|node| node.grpc_address).collect(),
-        ca_certificate: response.ca_certificate.clone(),
-        certificate: response.certificate.clone(),
-    }
 }
 
 /// Describes a role's permissions to the user who just assigned it.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use jaco_client::secrets::PendingCertificate;
+use jaco_proto::v1::{ClusterStatusResponse, IssueTokenResponse};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::contexts::{self, ContextFile};
@@ -43,22 +44,42 @@ impl<'a> PendingContext<'a> {
         self.pending_certificate.request()
     }
 
-    /// Writes the file. The context is named after the cluster if that is a valid context name, or else after the
-    /// cluster ID.
+    /// Writes the file.
     pub fn write(&self, issued: IssuedCertificates) -> Result<(), UserError> {
-        if issued.certificate.is_empty() {
+        issued.with_key(&self.pending_certificate)?.write(self.path)
+    }
+}
+
+impl IssuedCertificates {
+    /// Returns the certificates of a new token.
+    pub fn of_token(cluster: ClusterStatusResponse, response: &IssueTokenResponse) -> Self {
+        IssuedCertificates {
+            cluster_id: cluster.cluster_id,
+            cluster_name: cluster.cluster_name,
+            servers: cluster.nodes.into_iter().map(|node| node.grpc_address).collect(),
+            ca_certificate: response.ca_certificate.clone(),
+            certificate: response.certificate.clone(),
+        }
+    }
+
+    /// Completes the context with the key for which the certificate was requested.
+    pub fn with_key(self, key: &PendingCertificate) -> Result<ContextFile, UserError> {
+        if self.certificate.is_empty() {
             return Err(UserError::new(ErrorCode::Internal, "the daemon sent no client certificate"));
         }
-        let has_valid_name = contexts::is_valid_name(&issued.cluster_name);
-        let file = ContextFile {
-            name: if has_valid_name { issued.cluster_name } else { issued.cluster_id },
-            server_addrs: issued.servers,
+        Ok(ContextFile {
+            name: default_name(&self.cluster_name, &self.cluster_id).to_owned(),
+            server_addrs: self.servers,
             server_name: None,
-            ca_cert: issued.ca_certificate,
+            ca_cert: self.ca_certificate,
             token: None,
-            client_cert: Some(issued.certificate),
-            client_key: Some(self.pending_certificate.key_pem()),
-        };
-        file.write(self.path)
+            client_cert: Some(self.certificate),
+            client_key: Some(key.key_pem()),
+        })
     }
+}
+
+/// Returns the name of a cluster's context.
+pub fn default_name<'a>(cluster_name: &'a str, cluster_id: &'a str) -> &'a str {
+    if contexts::is_valid_name(cluster_name) { cluster_name } else { cluster_id }
 }

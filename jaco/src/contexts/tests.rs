@@ -8,6 +8,7 @@ fn context(name: &str) -> Context {
         server_addrs: vec!["a:7000".into(), "b:7000".into()],
         server_name: None,
         ca_cert_path: Some("/ca.crt".into()),
+        ssh: Vec::new(),
         token: Some("secret".into()),
         client_cert_path: None,
         client_key_path: None,
@@ -146,9 +147,19 @@ fn a_context_outlives_the_removal_of_every_node_that_it_named() {
 }
 
 #[test]
-fn new_nodes_are_added_only_to_a_context_that_connects_directly() {
+fn a_context_that_connects_to_nodes_learns_the_others_and_tries_live_ones_first() {
+    let node = |name: &str, status: NodeState| NodeInfo {
+        grpc_address: format!("{name}:7000"),
+        status: status.into(),
+        ..Default::default()
+    };
+    let nodes = [node("a", NodeState::Down), node("c", NodeState::Ready)];
     let mut direct = context("direct");
-    assert_eq!([direct.add_nodes(&["a:7000", "c:7000"]), direct.add_nodes(&["a:7000", "c:7000"])], [true, false]);
-    assert_eq!(direct.server_addrs, ["a:7000", "b:7000", "c:7000"]);
-    assert!(!context("through a gateway").add_nodes(&["10.0.0.1:7000"]));
+    assert_eq!([direct.learn_addresses(&nodes), direct.learn_addresses(&nodes)], [true, false]);
+    assert_eq!(direct.server_addrs, ["c:7000", "a:7000", "b:7000"]);
+    assert!(!context("through a gateway").learn_addresses(&nodes[1..]));
+    let mut many = Vec::from_iter((0..500).map(|number| node(&format!("n{number}"), NodeState::Ready)));
+    many.push(node("c", NodeState::Ready));
+    direct.learn_addresses(&many);
+    assert_eq!((direct.server_addrs.len(), direct.server_addrs[0].as_str()), (MAX_LEARNED_ADDRESSES + 2, "c:7000"));
 }

@@ -1,4 +1,4 @@
-//! Formats the output of `context list`, `context use` and `context import`.
+//! Formats the output of the `context` commands.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -17,6 +17,8 @@ pub struct Context {
     pub name: String,
     pub current: bool,
     pub server_addrs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ssh: Vec<String>,
     /// `token`, `certificate` or `none`.
     pub login: &'static str,
     /// When the client certificate expires.
@@ -44,6 +46,7 @@ impl From<Clusters> for Contexts {
                 certificate_ends_at: context.client_certificate().map(|found| timestamp_seconds(found.not_after_ms)),
                 name: context.name,
                 server_addrs: context.server_addrs,
+                ssh: context.ssh,
             })
             .collect();
         Contexts { current_context: current, contexts }
@@ -56,9 +59,10 @@ impl Tabular for Contexts {
         for row in &self.contexts {
             let marker = if row.current { "*" } else { "" };
             let expiry_date = row.certificate_ends_at.as_deref().and_then(|at| at.split('T').next()).unwrap_or("-");
+            let via = if row.ssh.is_empty() { String::new() } else { format!(" via {}", row.ssh.join(",")) };
             table.row([
                 format!("{}{marker}", row.name),
-                row.server_addrs.join(","),
+                row.server_addrs.join(",") + &via,
                 row.login.to_owned(),
                 expiry_date.to_owned(),
             ]);
@@ -100,6 +104,22 @@ impl Printable for Imported {
     fn table(&self) -> String {
         let text = format!("Imported context {} into {}\n", self.name, self.clusters_file.display());
         if self.current { text } else { format!("{text}Use it with: jaco context use {}\n", self.name) }
+    }
+
+    fn quiet(&self) -> String {
+        format!("{}\n", self.name)
+    }
+}
+
+/// A removed context.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct RemovedContext {
+    pub name: String,
+}
+
+impl Printable for RemovedContext {
+    fn table(&self) -> String {
+        format!("Removed context {}; its certificates and recovery key were kept\n", self.name)
     }
 
     fn quiet(&self) -> String {

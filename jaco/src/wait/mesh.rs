@@ -16,8 +16,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns why the mesh does not reach all `expected` nodes, or `None` if it does or the daemon cannot determine it.
 /// Each path is tested with a ping, which covers both directions.
-pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
-    let client = invocation.connect_locally().await.ok()?;
+pub async fn problem(client: &jaco_client::Client, expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
     let deadline = Instant::now() + MESH_TIMEOUT;
     loop {
         let check =

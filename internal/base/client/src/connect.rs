@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use jaco_types::{ErrorCode, UserError};
@@ -19,6 +20,8 @@ use crate::transport::Transport;
 
 /// A local socket usually responds immediately. The timeout covers a daemon that is stopped (SIGSTOP) or swapping.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// HTTP/2 requires an authority, which a Unix socket does not have. The daemon ignores this one.
+const LOCAL_AUTHORITY: &str = "http://jaco.internal";
 
 /// A connection to a daemon. Cheap to clone, and reconnects automatically.
 #[derive(Debug, Clone)]
@@ -31,7 +34,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to a daemon. The timeout is five seconds for a socket, and ten seconds per remote server.
+    /// Connects to a daemon. The timeout is five seconds for a socket, and ten seconds for remote servers.
     ///
     /// Errors: `unreachable` if the socket does not exist, or no daemon listens or responds; `permission_denied` if the
     /// caller may not open the socket; for remote servers also `ca_fingerprint_mismatch`, and `usage` without a usable
@@ -47,6 +50,12 @@ impl Client {
             Endpoint::Remote(remote) => {
                 let (channel, authorization) = remote::connect(remote).await?;
                 (Transport::Connection(channel), authorization)
+            }
+            Endpoint::Tunnel(tunnel) => {
+                let start = tunnel.start.clone();
+                let connector = tower::service_fn(move |_| start().map_ok(TokioIo::new));
+                let channel = ChannelEndpoint::from_static(LOCAL_AUTHORITY).connect_with_connector_lazy(connector);
+                (Transport::Connection(channel), None)
             }
             Endpoint::InProcess(services) => (Transport::InProcess(services.clone()), None),
         };
@@ -73,8 +82,7 @@ impl Client {
 
 async fn connect_socket(path: &Path) -> Result<Channel, UserError> {
     activation::wait_for_daemon(path).await?;
-    // HTTP/2 requires an authority, which a Unix socket does not have. The daemon ignores this one.
-    let channel = ChannelEndpoint::from_static("http://jaco.internal");
+    let channel = ChannelEndpoint::from_static(LOCAL_AUTHORITY);
     let connector_path = path.to_owned();
     let connector = tower::service_fn(move |_| open(connector_path.clone()));
     match tokio::time::timeout(CONNECT_TIMEOUT, channel.connect_with_connector(connector)).await {

@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use jaco_identity::{Fingerprint, NodeName, OperatorToken};
 use jaco_types::{ErrorCode, UserError};
 
+use crate::ssh::{Destination, Tunnel};
 use crate::transport::InProcessServices;
 
 /// Default path of the daemon's control socket.
 pub const DEFAULT_SOCKET: &str = "/var/run/jaco/jaco.sock";
+
+const DEFAULT_PORT: u16 = 7000;
 
 /// Default path of the cluster CA certificate on a node.
 pub const DEFAULT_CA_CERT: &str = "/var/lib/jaco/node/ca.crt";
@@ -27,6 +30,8 @@ pub struct EndpointOptions {
 pub struct RemoteOptions {
     /// Comma-separated list of `host:port`. The first server that responds is used.
     pub servers: String,
+    /// The SSH servers through which `servers` are reached. Empty for direct connections.
+    pub ssh: Vec<String>,
     /// The name or address expected in the node certificate, if it differs from the host in `servers`.
     pub server_name: Option<String>,
     /// The operator's bearer token. Ignored if a client certificate is set, which is safer because a server cannot
@@ -43,9 +48,10 @@ pub struct RemoteOptions {
 /// Omits the token.
 impl std::fmt::Debug for RemoteOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let RemoteOptions { servers, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
+        let RemoteOptions { servers, ssh, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
         f.debug_struct("RemoteOptions")
             .field("servers", servers)
+            .field("ssh", ssh)
             .field("server_name", server_name)
             .field("has_token", &token.is_some())
             .field("ca_cert", ca_cert)
@@ -62,6 +68,8 @@ pub enum Endpoint {
     Socket(PathBuf),
     /// Remote daemons.
     Remote(Remote),
+    /// The control socket of a daemon on another machine.
+    Tunnel(Tunnel),
     /// The daemon in the same process as this client.
     InProcess(InProcessServices),
 }
@@ -70,6 +78,7 @@ pub enum Endpoint {
 #[derive(Debug, Clone)]
 pub struct Remote {
     pub(crate) servers: Vec<Server>,
+    pub(crate) ssh: Vec<Destination>,
     pub(crate) trust: RemoteTrust,
     pub(crate) credentials: Credentials,
 }
@@ -142,24 +151,28 @@ impl Remote {
             (None, Some(fingerprint)) => RemoteTrust::Fingerprint(fingerprint),
             (None, None) => RemoteTrust::File(DEFAULT_CA_CERT.into(), None),
         };
-        Ok(Remote { servers, trust, credentials })
+        let ssh = options.ssh.iter().map(|destination| destination.parse()).collect::<Result<_, _>>()?;
+        Ok(Remote { servers, ssh, trust, credentials })
     }
 }
 
 impl Server {
-    /// Parses a `host:port` address. The node certificate must contain `name` if given, otherwise the host.
+    /// Parses a `host:port` address, or a host with the default port. The node certificate must contain `name` if
+    /// given, otherwise the host.
     ///
     /// # Errors
     /// `usage` if the address is not `host:port`, or the name is neither a hostname nor an IP address.
     pub fn new(address: &str, name: Option<&str>) -> Result<Server, UserError> {
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        let has_port = address.contains(':') && !address.ends_with(']');
+        let address = &if has_port { address.to_owned() } else { format!("{address}:{DEFAULT_PORT}") };
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let is_unbracketed_ipv6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
         if host.is_empty() || is_unbracketed_ipv6 || port.parse::<u16>().is_err() {
             return Err(UserError::new(
                 ErrorCode::Usage,
                 format!(
                     "invalid server {address:?}: expected host:port, or [address]:port for IPv6 (the default API \
-                     port is 7000)"
+                     port is {DEFAULT_PORT})"
                 ),
             ));
         }
@@ -199,6 +212,7 @@ impl std::fmt::Display for Endpoint {
         match self {
             Endpoint::Socket(path) => write!(f, "{}", path.display()),
             Endpoint::Remote(remote) => remote.fmt(f),
+            Endpoint::Tunnel(tunnel) => tunnel.destination.fmt(f),
             Endpoint::InProcess(_) => f.write_str("this node"),
         }
     }
@@ -215,7 +229,7 @@ mod tests {
     fn chosen(options: RemoteOptions) -> Result<Remote, UserError> {
         match Endpoint::from_options(&EndpointOptions { remote: Some(options), socket: Some("/s".into()) })? {
             Endpoint::Remote(remote) => Ok(remote),
-            other @ (Endpoint::Socket(_) | Endpoint::InProcess(_)) => panic!("{other}"),
+            other @ (Endpoint::Socket(_) | Endpoint::Tunnel(_) | Endpoint::InProcess(_)) => panic!("{other}"),
         }
     }
 
@@ -227,9 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_needs_a_host_and_a_port() {
+    fn a_server_needs_a_host_and_has_a_default_port() {
+        assert_eq!(chosen(remote("a,[::1]")).unwrap().to_string(), "a:7000,[::1]:7000");
         assert_eq!(chosen(remote("a:7000, [::1]:7000")).unwrap().to_string(), "a:7000,[::1]:7000");
-        for wrong in ["a", "a:", ":7000", "a:70000", "::1:7000", "a:7000,", "a b:7000", "127.1:7000", ""] {
+        for wrong in ["a:", ":7000", "a:70000", "::1:7000", "a:7000,", "a b:7000", "127.1:7000", ""] {
             assert_eq!(chosen(remote(wrong)).unwrap_err().code, ErrorCode::Usage, "{wrong:?}");
         }
     }

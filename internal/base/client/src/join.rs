@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint as ChannelEndpoint;
 use v1::cluster_client::ClusterClient;
 
-use crate::remote::handshake_error;
+use crate::dial::handshake_error;
 use crate::{Deadline, Server};
 
 /// If the TCP connection takes longer than this, the address is wrong or blocked.

@@ -18,6 +18,7 @@ mod codec;
 mod connect;
 mod dashboard;
 mod deadline;
+mod dial;
 mod endpoint;
 mod exec;
 mod join;
@@ -27,6 +28,7 @@ mod request_id;
 mod retry;
 mod rpc;
 pub mod secrets;
+pub mod ssh;
 mod staleness;
 #[cfg(test)]
 mod testing;

@@ -7,19 +7,15 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use jaco_identity::{
-    Certificate, ClientOptions, ConnectError, Connector, Credential, ExpectedNode, LiveCredential, PrivateKey,
-    SystemWallClock, TlsStream, Trust, VerifyError,
+    Certificate, ClientOptions, Connector, Credential, LiveCredential, PrivateKey, SystemWallClock, Trust,
 };
 use jaco_types::{ErrorCode, UserError};
-use tokio::net::TcpStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint as ChannelEndpoint};
 
-use crate::endpoint::{Credentials, Remote, RemoteTrust, Server};
+use crate::dial::{self, Dialer};
+use crate::endpoint::{Credentials, Remote, RemoteTrust};
 
-/// If the TCP connection takes longer than this, the address is wrong or blocked.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A dead connection is closed after the interval plus the timeout. Streams rely on this, since they have no deadline.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,8 +25,8 @@ pub(crate) type Authorization = MetadataValue<Ascii>;
 
 /// Connects to the first server that responds. The channel reconnects the same way.
 ///
-/// Errors: `usage` without a usable CA or client certificate; `ca_fingerprint_mismatch` if a server has an unexpected
-/// CA or name, in which case no secret was sent and no other server is tried; `unreachable`.
+/// Errors: `usage` without a usable CA or client certificate; `ca_fingerprint_mismatch` if the only servers that
+/// respond have an unexpected CA or name, in which case no secret was sent; `unreachable`.
 pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authorization>), UserError> {
     let (trust, ca_certificate) = trust(&remote.trust).await?;
     let (credential, authorization) = match &remote.credentials {
@@ -45,10 +41,10 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
             (Some(LiveCredential::new(credential)), None)
         }
     };
-    let options =
-        ClientOptions { trust, credential, clock: Arc::new(SystemWallClock), handshake_timeout: HANDSHAKE_TIMEOUT };
+    let handshake_timeout = dial::handshake_timeout(remote);
+    let options = ClientOptions { trust, credential, clock: Arc::new(SystemWallClock), handshake_timeout };
     let connector = Connector::new(options).map_err(|error| UserError::new(ErrorCode::Usage, error.to_string()))?;
-    let dialer = Arc::new(Dialer { connector, servers: remote.servers.clone() });
+    let dialer = Arc::new(Dialer { connector, remote: remote.clone() });
     let open = tower::service_fn(move |_| {
         let dialer = dialer.clone();
         async move { dialer.dial().await.map(TokioIo::new).map_err(DialError) }
@@ -82,75 +78,6 @@ fn connect_error(remote: &Remote, error: &tonic::transport::Error) -> UserError 
         format!("unexpected response from {remote}; check that it is jacod's API address"),
     )
     .with("reason", error)
-}
-
-/// Opens connections to the first server that responds.
-struct Dialer {
-    connector: Connector,
-    servers: Vec<Server>,
-}
-
-impl Dialer {
-    async fn dial(&self) -> Result<TlsStream<TcpStream>, UserError> {
-        let mut failures = Vec::new();
-        for server in &self.servers {
-            match self.dial_server(server).await {
-                Ok(stream) => return Ok(stream),
-                // An unexpected server is at this address. The user must be told, so do not fail over.
-                Err(error) if error.code == ErrorCode::CaFingerprintMismatch => return Err(error),
-                Err(error) => failures.push(error),
-            }
-        }
-        let all = failures.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join("; ");
-        match failures.pop() {
-            Some(only) if failures.is_empty() => Err(only),
-            Some(_) | None => {
-                Err(UserError::new(ErrorCode::Unreachable, format!("cannot connect to any server: {all}"))
-                    .with("servers", self.servers.iter().map(Server::to_string).collect::<Vec<_>>().join(",")))
-            }
-        }
-    }
-
-    /// Connects to one server. Its name is verified for all credential types, since requests may contain secrets
-    /// besides the token.
-    async fn dial_server(&self, server: &Server) -> Result<TlsStream<TcpStream>, UserError> {
-        let unreachable = |reason: String| {
-            UserError::new(ErrorCode::Unreachable, format!("cannot connect to {server} ({reason})"))
-                .with("server", server)
-        };
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&server.address)).await;
-        let stream = stream
-            .map_err(|_| unreachable(format!("connection timed out after {}s", CONNECT_TIMEOUT.as_secs())))?
-            .map_err(|error| unreachable(error.to_string()))?;
-        stream.set_nodelay(true).map_err(|error| unreachable(error.to_string()))?;
-        let connected = self.connector.connect(stream, ExpectedNode::Named(server.name.clone())).await;
-        connected.map_err(|error| handshake_error(server, &error).with("server", server))
-    }
-}
-
-/// Converts a TLS handshake failure to a user error. A node that has not joined a cluster closes connections
-/// immediately.
-pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserError {
-    let inner = error.user_error();
-    if let ConnectError::Rejected(VerifyError::NameMismatch { expected, found }) = error {
-        let found = found.join(", ");
-        let message = format!(
-            "{server} presented a certificate for {found}, not {expected}; no secrets were sent. If this is the \
-             right node, pass its name with --server-name, or add {expected} to public_names in its jacod.yaml"
-        );
-        return UserError { message, ..inner }.with("expected", expected).with("presented", found);
-    }
-    let message = match error {
-        ConnectError::Io(_) => format!(
-            "{server} closed the connection immediately: either that node has not joined a cluster yet (run `jaco \
-             cluster status` on it to check), or this is not its API port (default 7000)"
-        ),
-        ConnectError::Protocol { .. } | ConnectError::Timeout { .. } => {
-            format!("{server}: {}; check that this is jacod's API port (default 7000)", inner.message)
-        }
-        ConnectError::FingerprintMismatch { .. } | ConnectError::Rejected(_) => format!("{server}: {}", inner.message),
-    };
-    UserError { message, ..inner }
 }
 
 /// Returns the CA to trust, and its certificate if it comes from a file.
@@ -225,7 +152,7 @@ mod tests {
         };
         match Endpoint::from_options(&EndpointOptions { socket: None, remote: Some(remote) }).unwrap() {
             Endpoint::Remote(remote) => remote,
-            other @ (Endpoint::Socket(_) | Endpoint::InProcess(_)) => panic!("{other}"),
+            other @ (Endpoint::Socket(_) | Endpoint::Tunnel(_) | Endpoint::InProcess(_)) => panic!("{other}"),
         }
     }
 
@@ -245,17 +172,11 @@ mod tests {
         }
     }
 
-    /// An unresponsive server is skipped, but an unexpected node is an error that the user must see.
     #[tokio::test]
-    async fn after_a_node_of_another_name_no_other_server_is_tried() {
+    async fn an_unexpected_node_is_reported_in_preference_to_a_dead_one() {
         let node = TestNode::start("n2", "10.0.0.2").await;
-        let dead = "127.0.0.1:1";
-        let next = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let servers = format!("{dead},{},{}", node.address(), next.local_addr().unwrap());
-        let remote = remote(&node, servers, None);
+        let remote = remote(&node, format!("127.0.0.1:1,{},127.0.0.1:2", node.address()), None);
         let (connected, ()) = tokio::join!(connect(&remote), node.assert_receives_nothing());
         assert_eq!(connected.unwrap_err().code, ErrorCode::CaFingerprintMismatch);
-        next.set_nonblocking(true).unwrap();
-        assert_eq!(next.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
     }
 }
