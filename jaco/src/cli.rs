@@ -154,6 +154,9 @@ pub enum Command {
     /// Roll back an interrupted upgrade (for jaco.service).
     #[command(hide = true)]
     UpgradeRecover,
+    /// Connect standard input and output to the control socket (for SSH).
+    #[command(hide = true)]
+    DialStdio,
     /// Write the man pages to a directory (for packaging).
     #[command(hide = true)]
     Manual { directory: std::path::PathBuf },

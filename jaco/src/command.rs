@@ -12,6 +12,7 @@ pub mod context;
 pub mod cp;
 pub mod debug;
 pub mod delete;
+mod dial_stdio;
 pub mod dns;
 pub mod doctor;
 pub mod events;
@@ -69,11 +70,11 @@ use crate::wait::{Target, outcome, until_running};
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default timeout for reads, and for changes that do not wait for their replicas.
-const NORMAL_TIMEOUT: Duration = Duration::from_secs(30);
+pub const NORMAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Default timeout for `cluster init` and `node join`: the daemon writes its initial Raft log and then restarts all its
 /// subsystems.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Default timeout for `--wait`, and for waiting until a node is drained or removed.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -91,7 +92,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Job(command) => job::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
         Command::Whoami => whoami::run(invocation).await,
-        Command::Context(command) => context::run(command, invocation),
+        Command::Context(command) => context::run(command, invocation).await,
         Command::Apply(arguments) => Box::pin(apply::run(arguments, invocation)).await,
         Command::Status(arguments) => status::run(arguments, invocation).await,
         Command::Get(command) => get::run(command, invocation).await,
@@ -126,6 +127,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::UpgradeHelper => self_upgrade::run_helper(invocation).await,
         Command::UpgradeRestart => self_upgrade::restart_after_package(invocation).await,
         Command::UpgradeRecover => self_upgrade::recover(invocation).await,
+        Command::DialStdio => dial_stdio::run(invocation).await,
         Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local_error)?),
         Command::Validate(arguments) => validate::run(arguments, invocation),
         Command::Debug(arguments) => debug::run(arguments, invocation).await,

@@ -31,6 +31,7 @@ mod released;
 mod resumable_stream;
 mod run_log;
 mod secret;
+mod setup;
 mod status_stream;
 mod subprocess;
 mod systemd;

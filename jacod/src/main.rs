@@ -32,6 +32,7 @@ mod node_health;
 mod node_record;
 mod other_nodes;
 mod previews;
+mod probe;
 mod proxies;
 mod reboot;
 mod recover;
@@ -122,6 +123,9 @@ enum Command {
     /// Test-restore a backup, for `jaco backup verify`.
     #[command(hide = true)]
     VerifyBackup(verify_backup::VerifyArguments),
+    /// Test the network to other servers, for `jaco cluster init --ssh`.
+    #[command(hide = true)]
+    Probe,
     /// Write the man pages to a directory, for packaging.
     #[command(hide = true)]
     Manual { directory: PathBuf },
@@ -216,6 +220,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         Command::Recover(arguments) => return Ok(finish(recover::run(arguments, &config_for_data()?), arguments.json)),
         Command::VerifyBackup(arguments) => return Ok(finish(verify_backup::run(arguments), arguments.json)),
+        Command::Probe => probe::run(&arguments.config, &host_environment()?)?,
         Command::CleanNetwork => network::commands::clean(&config()?)?,
         Command::NetworkHelper => network::commands::helper(&config()?)?,
         Command::ReplicationHelper => replication::run_helper(&config()?)?,

@@ -20,7 +20,7 @@ use crate::wait::daemon_ready;
 /// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a cluster with this node as its first member.
+    /// Create a cluster on this server, or on other servers over SSH.
     Init(InitArguments),
     /// Show the leader, the Raft log and the nodes.
     Status,
@@ -33,7 +33,7 @@ pub enum Command {
     /// Reconnect the nodes after all their addresses changed; run on any one node.
     Readdress(super::readdress::Arguments),
     /// Upgrade all nodes, one at a time.
-    Upgrade(super::self_upgrade::Source),
+    Upgrade(super::cluster_upgrade::Arguments),
     /// Re-encrypt all secrets with a new data key.
     RotateKey,
     /// Replace the cluster CA after a node's disk, or a copy of it, may have leaked.
@@ -43,7 +43,12 @@ pub enum Command {
 /// Flags of `cluster init`.
 #[derive(Debug, Args)]
 pub struct InitArguments {
-    /// Cluster name [default: the cluster ID].
+    /// Install JACO on these servers, comma-separated, and save a context for them.
+    #[arg(long, value_name = "USER@HOST", value_delimiter = ',', conflicts_with_all = ["context_file", "no_systemd_enable"])]
+    ssh: Vec<jaco_client::ssh::Destination>,
+    #[command(flatten)]
+    package: crate::setup::PackageFlag,
+    /// Cluster name [default: the cluster ID; with --ssh, the first hostname].
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
     /// Write a file for `jaco context import` with the server address, CA and a client certificate.
@@ -56,13 +61,19 @@ pub struct InitArguments {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
+        Command::Init(InitArguments { ssh, name, package, .. }) if !ssh.is_empty() => {
+            Box::pin(crate::setup::init(ssh, name, package, invocation)).await
+        }
+        Command::Init(arguments) if arguments.package.package.is_some() => {
+            Err(jaco_types::UserError::new(ErrorCode::Usage, "--package requires --ssh").into())
+        }
         Command::Init(arguments) => init(arguments, invocation).await,
         Command::Status => status(invocation).await,
         Command::Recover(arguments) => super::recover::run(arguments, invocation).await,
         Command::Readdress(arguments) => super::readdress::run(arguments, invocation).await,
         Command::Set(arguments) => super::settings::set(arguments, invocation).await,
         Command::Settings => super::settings::show(invocation).await,
-        Command::Upgrade(source) => super::cluster_upgrade::run(source, invocation).await,
+        Command::Upgrade(arguments) => Box::pin(super::cluster_upgrade::run(arguments, invocation)).await,
         Command::RotateKey => super::rotate_key::run(invocation).await,
         Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,
     }
@@ -138,6 +149,5 @@ fn signed(response: &InitResponse) -> IssuedCertificates {
 async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let response = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
-    invocation.add_nodes_to_context(&response.nodes);
     invocation.printer().show(&Cluster::try_from(response)?)
 }

@@ -28,6 +28,14 @@ use crate::wait::daemon_ready;
 /// Subcommands of `node`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Install JACO on servers over SSH, and join them to the cluster.
+    Add {
+        /// The servers; the user must be root or able to run sudo.
+        #[arg(required = true, value_name = "USER@HOST", value_delimiter = ',')]
+        servers: Vec<jaco_client::ssh::Destination>,
+        #[command(flatten)]
+        package: crate::setup::PackageFlag,
+    },
     /// Create a token that allows one node to join.
     IssueJoinToken {
         /// Token lifetime, at most 7d.
@@ -144,12 +152,12 @@ impl Level {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
+        Command::Add { servers, package } => Box::pin(crate::setup::add(servers, package, invocation)).await,
         Command::IssueJoinToken { ttl, show_ca } => join::issue_token(*ttl, *show_ca, invocation).await,
         Command::Join(arguments) => join::run(arguments, invocation).await,
         Command::List => {
             let response =
                 invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await?;
-            invocation.add_nodes_to_context(&response.nodes);
             invocation.printer().show(&NodeList::try_from(response)?)
         }
         Command::Cordon { hostname } => {

@@ -21,22 +21,15 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Default timeout for a package script to acquire the cluster's upgrade lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Flags that select a release.
-#[derive(Debug, Args)]
-pub struct Source {
-    /// URL of the release directory or tarball.
-    #[arg(long, value_name = "HTTPS_URL")]
-    pub url: String,
-    /// Allow a release that is older than the installed one.
-    #[arg(long)]
-    pub allow_downgrade: bool,
-}
-
 /// Arguments of `self-upgrade`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    #[command(flatten)]
-    source: Source,
+    /// URL of the release directory or tarball.
+    #[arg(long, value_name = "HTTPS_URL")]
+    url: String,
+    /// Allow a release that is older than the installed one.
+    #[arg(long)]
+    allow_downgrade: bool,
     /// Directory that contains jaco and jacod [default: that of this jaco].
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
@@ -47,7 +40,7 @@ pub struct Arguments {
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     crate::linux::require("self-upgrade")?;
-    let Source { url, allow_downgrade } = &arguments.source;
+    let Arguments { url, allow_downgrade, .. } = arguments;
     jaco_types::check_release_url(url)?;
     invocation.reject_remote_flags()?;
     let request = Request {

@@ -16,6 +16,7 @@ mod name;
 mod naming;
 mod node_text;
 mod pool_usage;
+pub mod probe;
 pub mod ranges;
 mod release;
 mod role;

@@ -231,6 +231,7 @@ fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::Cluste
         feature_level: cluster.feature_level,
         store_bytes: consensus.store.bytes,
         store_quota_bytes: consensus.store.quota,
+        recovery_public_key: view.list::<jaco_types::RecoveryRecipient>().map(|own| own.public_key.as_str()).collect(),
     })
 }
 

@@ -55,3 +55,30 @@ impl Printable for Initialized {
         format!("{}\n{}\n{}\n", self.cluster_id, self.operator_token, self.recovery_key)
     }
 }
+
+/// A cluster that was set up over SSH.
+#[derive(Serialize)]
+pub struct SetUp {
+    pub cluster_id: String,
+    pub cluster_name: String,
+    pub context: String,
+    pub recovery_key_file: PathBuf,
+    #[serde(flatten)]
+    pub nodes: crate::node_list::NodeList,
+}
+
+impl Printable for SetUp {
+    fn table(&self) -> String {
+        format!(
+            "{}\nCluster {} is ready, and is the current context. Next: jaco apply\nCopy the recovery key to a safe \
+             place; backups cannot be restored without it:\n  {}\n",
+            self.nodes.table(),
+            self.cluster_name,
+            self.recovery_key_file.display()
+        )
+    }
+
+    fn quiet(&self) -> String {
+        format!("{}\n", self.cluster_id)
+    }
+}

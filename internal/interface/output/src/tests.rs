@@ -374,6 +374,7 @@ fn cluster_init_and_status() {
         status_details: map(&[]),
     };
     let wire = v1::ClusterStatusResponse {
+        recovery_public_key: String::new(),
         initialized: true,
         cluster_id: "id".into(),
         cluster_name: "prod".into(),

@@ -95,4 +95,5 @@ pub use curl::Curl;
 pub use error::{ClusterError, DownloadError};
 pub use layout::Layout;
 pub use machine::{CommandRunner, Console, Daemon, Download, Machine, Systemd, UNIT};
+pub use release::download_package;
 pub use upgrader::{OnPackage, Outcome, Request, install, restart_after_package, roll_back_interrupted};

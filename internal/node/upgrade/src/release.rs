@@ -106,6 +106,22 @@ impl Release {
     }
 }
 
+/// Returns the content of a release's Debian package for an architecture such as `amd64`, once it is verified with the
+/// key in `key_file`, or else with the built-in key.
+///
+/// # Errors
+/// `unreachable` if a download fails; `upgrade_verification_failed`.
+pub async fn download_package(
+    url: &str,
+    architecture: &str,
+    key_file: &Path,
+    deadline: Deadline,
+) -> Result<Vec<u8>, jaco_types::UserError> {
+    let release = Release::open(url, key_file, &crate::Curl, deadline).await?;
+    let name = format!("jaco_{}_{architecture}.deb", release.metadata.version);
+    Ok(release.download(name, &crate::Curl, deadline).await?.content)
+}
+
 impl Metadata {
     fn parse(comment: &str) -> Option<Metadata> {
         let (version, feature_level) = comment.strip_prefix("jaco ")?.split_once(" feature-level ")?;

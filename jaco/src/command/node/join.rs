@@ -80,7 +80,10 @@ pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) 
         status.nodes.iter().filter(|node| node.hostname != response.hostname && node.status() == NodeState::Ready);
     let peers = Vec::from_iter(peers.map(|node| node.hostname.as_str()));
     let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !peers.is_empty();
-    let mesh_problem = if has_mesh { crate::wait::mesh::problem(&peers, invocation).await } else { None };
+    let mesh_problem = match invocation.connect_locally().await {
+        Ok(client) if has_mesh => crate::wait::mesh::problem(&client, &peers, invocation).await,
+        Ok(_) | Err(_) => None,
+    };
     if let Some(problem) = &mesh_problem {
         invocation.warn(&format!(
             "this node joined the cluster, but its containers cannot reach containers on other nodes: {problem}; \
