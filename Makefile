@@ -5,13 +5,15 @@ CARGO ?= cargo
 PREFIX ?= /usr/local
 export CARGO_TERM_COLOR ?= auto
 
-.PHONY: help build optimised package release test test-full soak quick case demo lab sim bench docs install clean
+.PHONY: help build optimised package release client apt-repository site signing-keys publish test test-full soak quick case demo lab sim bench docs install clean
 
 help:
 	@echo "make demo      a cluster of one node with an example; NODES=3: three, one dies"
 	@echo "make install   build, and install the programs and their service in $(PREFIX)"
 	@echo "make package   an unsigned .deb for servers like this one, in target/package"
 	@echo "make release   KEY=… PUBLIC_KEY=…: signed packages in target/dist"
+	@echo "make client    only the client, also on macOS, in target/client"
+	@echo "make site      APT_KEY=…: the manual and a signed apt repository, in target/site"
 	@echo "make quick     format, lints, policy and unit tests; installs nothing"
 	@echo "make test      what CI runs: lints, in-process tests, and some host cases"
 	@echo "make test-full every case, in resumable shards; SHARD=1 runs one"
@@ -46,6 +48,28 @@ KEY ?= $(HOME)/.minisign/minisign.key
 PUBLIC_KEY ?= minisign.pub
 release:
 	@packaging/release $(KEY) $(PUBLIC_KEY)
+
+client:
+	JACO_RELEASE_URL=$(RELEASE_URL) $(if $(wildcard $(PUBLIC_KEY)),JACO_RELEASE_KEY=$$(tail -n 1 $(PUBLIC_KEY))) \
+		$(CARGO) build --locked --release -p jaco
+	@packaging/pack-client $$(uname -m | sed s/arm64/aarch64/)-$(if $(filter Darwin,$(shell uname)),macos,linux) target/release/jaco target/client
+
+DIST ?= target/dist
+REPOSITORY ?= target/site/apt
+apt-repository:
+	@.ci/install apt
+	@packaging/apt-repository $(DIST) $(REPOSITORY) $(APT_KEY)
+
+site: docs apt-repository
+	cp -r target/book/. target/site
+
+# For a workflow, which has the keys in variables.
+signing-keys:
+	@umask 077; printenv MINISIGN_KEY >$(KEY) && printenv OPENPGP_KEY >$(APT_KEY)
+
+# Uploads target/dist as the GitHub release of TAG.
+publish:
+	gh release create $(TAG) --verify-tag --notes-file CHANGELOG.md $(DIST)/*
 
 test:
 	$(if $(SHARD),$(error make test has no shards. Run: make test-full SHARD=$(SHARD)))
