@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # The host tests need root on Debian, and start Docker daemons. Those cannot store images on the container's overlay file system.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /var/lib/docker --volume /tmp
     steps:
       - uses: actions/checkout@v5
@@ -31,7 +31,7 @@ jobs:
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: lts/*
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /var/lib/docker --volume /tmp
       env: &trust-checkout
         GIT_CONFIG_COUNT: "1"
@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
-      - uses: dtolnay/rust-toolchain@1.95
+      - uses: dtolnay/rust-toolchain@1.100
         with:
           components: clippy, rustfmt
       - uses: actions/setup-go@v6
@@ -55,7 +55,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@1.95
+      - uses: dtolnay/rust-toolchain@1.100
       - run: make client
       - uses: actions/upload-artifact@v4
         with:
@@ -68,13 +68,13 @@ jobs:
     environment: release
     # Debian 12 has the oldest C library that the packages support.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       env: *trust-checkout
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
-      - uses: dtolnay/rust-toolchain@1.95
+      - uses: dtolnay/rust-toolchain@1.100
         with:
           targets: aarch64-unknown-linux-gnu
       - uses: mamba-org/setup-micromamba@v2

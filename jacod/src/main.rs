@@ -314,7 +314,8 @@ fn finish<T: std::fmt::Display + serde::Serialize>(result: Result<T, UserError>,
             if json {
                 let UserError { code, message, details } = &error;
                 let object = serde_json::json!({ "code": code.as_str(), "message": message, "details": details });
-                print(&serde_json::json!({ "error": object }).to_string());
+                // The error's exit code says more than a failed write.
+                let _ = print(&serde_json::json!({ "error": object }).to_string());
             } else {
                 let reason = error.details.get("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
                 report(&format!("Error: {}: {}{reason}", error.code, error.message));

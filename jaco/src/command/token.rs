@@ -41,8 +41,10 @@ pub struct IssueArguments {
     #[arg(long, value_name = "ID")]
     name: String,
     /// The operator's role; a scoped token defaults to deployer.
-    #[arg(long, value_enum, default_value_t, default_value_if("deployments", ArgPredicate::IsPresent, "deployer"))]
-    #[arg(default_value_if("previews_of", ArgPredicate::IsPresent, "deployer"))]
+    #[arg(long, value_enum, default_value_t, default_value_ifs([
+        ("deployments", ArgPredicate::IsPresent, "deployer"),
+        ("previews_of", ArgPredicate::IsPresent, "deployer"),
+    ]))]
     role: RoleArgument,
     /// Restrict the token to this deployment (repeatable).
     #[arg(long = "deployment", value_name = "NAME")]

@@ -137,7 +137,7 @@ impl Visit<'_> for Source {
     }
 
     fn visit_item_impl(&mut self, item: &syn::ItemImpl) {
-        if item.trait_.as_ref().is_some_and(|(_, path, _)| ends_in(path, "Serialize")) {
+        if item.trait_.as_ref().is_some_and(|(path, _)| ends_in(path, "Serialize")) {
             self.untyped.insert(self.file.clone());
         }
         visit::visit_item_impl(self, item);

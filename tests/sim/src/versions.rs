@@ -97,7 +97,7 @@ async fn uncordon_all(world: &World, random: &Random) {
 
 /// Runs the team's operations until the future is dropped.
 pub(crate) async fn team(world: Arc<World>, random: Random) {
-    for version in 1.. {
+    for version in 1..LAST_VERSION {
         match random.below(10) {
             _ if version == 1 => drop(apply(&world, &random, version, false).await),
             0..6 => drop(apply(&world, &random, version, random.percent(40)).await),

@@ -53,7 +53,7 @@ impl Proxies {
         // The matcher applies `*` only to host names, so add the ranges that match every IP address.
         let all_addresses = if no_proxy.trim() == "*" { "0.0.0.0/0,::/0" } else { "" };
         let direct = [ALWAYS_DIRECT, &no_proxy, all_addresses].join(",");
-        let matcher = Matcher::builder().https(https).http(http).all(all).no(direct).build();
+        let matcher = Matcher::builder().https(https).http(http).all(all).no(direct).build_lossy();
         Proxies(Some((Arc::new(matcher), Arc::new(is_in_cluster))))
     }
 

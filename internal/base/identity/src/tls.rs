@@ -73,6 +73,7 @@ pub enum ConfigError {
 
 /// Returns the crypto provider for all connections. Each configuration receives it explicitly; there is no process-wide
 /// default.
+#[expect(deprecated, reason = "`ring` has no post-quantum key exchange, but is smaller and faster (docs/adr/0017)")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -99,14 +99,18 @@ macro_rules! name_type {
 
 name_type!(
     /// The name of a cluster secret.
-    SecretName, "secret name", "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`", is_compose_key
+    SecretName,
+    "secret name",
+    "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
+    is_compose_key
 );
 
 name_type!(
     /// A sandbox ID. It is random, so that the sandbox's URLs cannot be guessed.
-    SandboxId, "sandbox ID", "it must consist of 20 lower-case letters and digits", |text| {
-        text.len() == 20 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-    }
+    SandboxId,
+    "sandbox ID",
+    "it must consist of 20 lower-case letters and digits",
+    |text| { text.len() == 20 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit()) }
 );
 
 impl SandboxId {
@@ -119,7 +123,10 @@ impl SandboxId {
 
 name_type!(
     /// The name of a blob (a content-addressed file, such as a project archive): `<SHA-256>-<bytes>`.
-    BlobId, "blob", "it must consist of a SHA-256 digest in lower-case hex, `-` and a size", |text| {
+    BlobId,
+    "blob",
+    "it must consist of a SHA-256 digest in lower-case hex, `-` and a size",
+    |text| {
         let (digest, bytes) = text.split_once('-').unwrap_or_default();
         let parsed = hex::FromHex::from_hex(digest).ok().zip(bytes.parse().ok());
         parsed.is_some_and(|(digest, bytes)| BlobId::of(digest, bytes).0 == text)

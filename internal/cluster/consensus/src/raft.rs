@@ -20,6 +20,6 @@ pub(crate) use machine::{Machine, MachineShared, SnapshotThreshold, raft_snapsho
 pub(crate) use network::PeerNetwork;
 pub(crate) use types::{Proposal, RaftNode, Reply, Types};
 pub(crate) use wire::{
-    AppendRange, append_response_from_raft, append_result_from_raft, append_to_raft, transfer_reply_from_raft,
-    transfer_to_raft, vote_reply_from_raft, vote_request_to_raft,
+    append_result_from_raft, append_to_raft, transfer_reply_from_raft, transfer_to_raft, vote_reply_from_raft,
+    vote_request_to_raft,
 };

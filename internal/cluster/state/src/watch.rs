@@ -236,7 +236,7 @@ impl Hub {
         let permit = self
             .shared
             .client_watchers
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| (count < limit).then_some(count + 1));
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |count| (count < limit).then_some(count + 1));
         match permit {
             Ok(_) => Ok(Watcher::new(self.shared.clone(), from, Some(ClientPermit(self.shared.clone())))),
             Err(_) => Err(TooManyWatchers { limit }),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use openraft::impls::{EntryPayload, LogId as RaftLogId};
+use openraft::impls::{BoxedErrorSource, EntryPayload, LogId as RaftLogId};
 use openraft::{Entry, StoredMembership, Vote as RaftVote};
 
 use super::types::{ElectedId, LeaderId, Proposal, RaftNode};
@@ -11,9 +11,9 @@ use crate::log::{LogEntry, LogId, Member, Membership, Payload, Vote, VoterSet};
 
 pub(crate) type RaftEntryId = RaftLogId<ElectedId>;
 pub(crate) type RaftMembership = openraft::Membership<u64, RaftNode>;
-pub(crate) type RaftMembershipError = openraft::errors::ChangeMembershipError<ElectedId, u64>;
-pub(crate) type RaftStoredMembership = StoredMembership<ElectedId, u64, RaftNode>;
-pub(crate) type RaftPayload = EntryPayload<Proposal, u64, RaftNode>;
+pub(crate) type RaftMembershipError = openraft::errors::ChangeMembershipError<ElectedId, u64, BoxedErrorSource>;
+pub(crate) type RaftStoredMembership = StoredMembership<ElectedId, RaftMembership>;
+pub(crate) type RaftPayload = EntryPayload<Proposal, RaftMembership>;
 pub(crate) type RaftLogEntry = Entry<ElectedId, RaftPayload>;
 
 pub(crate) fn log_id_from_raft(id: &RaftEntryId) -> LogId {

@@ -10,9 +10,10 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 
 use super::convert::{
-    RaftEntryId, RaftStoredMembership, log_id_from_raft, log_id_to_raft, membership_from_raft, membership_to_raft,
+    RaftEntryId, RaftMembership, RaftPayload, RaftStoredMembership, log_id_from_raft, log_id_to_raft,
+    membership_from_raft, membership_to_raft,
 };
-use super::types::{ElectedId, Proposal, RaftNode, Reply, Types};
+use super::types::{ElectedId, Proposal, Reply, Types};
 use crate::error::UnsupportedFeatureLevel;
 use crate::log::{LogId, Membership};
 use crate::quota_monitor::QuotaMonitor;
@@ -22,7 +23,7 @@ use crate::snapshot::{SnapshotMeta as StoredMeta, SnapshotStore, StoredSnapshot}
 /// The number of entries that are applied before the view is published and their proposers receive a response.
 const APPLY_BATCH: usize = 512;
 
-pub(crate) type RaftSnapshot = Snapshot<ElectedId, u64, RaftNode, StoredSnapshot>;
+pub(crate) type RaftSnapshot = Snapshot<ElectedId, RaftMembership, StoredSnapshot>;
 
 /// The state at one index, with the Raft metadata for a snapshot of it.
 #[derive(Debug, Clone)]
@@ -185,11 +186,7 @@ impl<R> Machine<R> {
 
     /// Applies one entry. An unreadable entry is an error that stops Raft, because skipping it would make this node's
     /// state diverge from that of the other nodes.
-    fn apply_entry(
-        &mut self,
-        id: &RaftEntryId,
-        payload: EntryPayload<Proposal, u64, RaftNode>,
-    ) -> io::Result<(Reply, Option<Batch>)> {
+    fn apply_entry(&mut self, id: &RaftEntryId, payload: RaftPayload) -> io::Result<(Reply, Option<Batch>)> {
         let id = log_id_from_raft(id);
         let applied = match payload {
             EntryPayload::Blank => {
@@ -265,7 +262,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
 
     async fn install_snapshot(
         &mut self,
-        _meta: &SnapshotMeta<ElectedId, u64, RaftNode>,
+        _meta: &SnapshotMeta<ElectedId, RaftMembership>,
         snapshot: StoredSnapshot,
     ) -> Result<(), io::Error> {
         let shared = self.shared.clone();

@@ -15,18 +15,18 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use super::convert::vote_from_raft;
+use super::machine::RaftSnapshot;
 use super::response_deadline::ResponseDeadline;
 use super::revocable_stream::lend;
-use super::types::{ElectedId, LeaderId, RaftNode, Types};
+use super::types::{LeaderId, RaftNode, Types};
 use super::wire::{
-    AppendRange, append_from_raft, append_response_to_raft, append_result_to_raft, transfer_from_raft,
-    transfer_reply_to_raft, vote_reply_to_raft, vote_request_from_raft,
+    append_from_raft, append_result_to_raft, transfer_from_raft, transfer_reply_to_raft, vote_reply_to_raft,
+    vote_request_from_raft,
 };
 use crate::runtime::Runtime;
 use crate::self_check::Gate;
@@ -270,18 +270,13 @@ fn decode_error<R: Runtime>(error: &io::Error) -> RPCError<Types<R>> {
 impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     type SnapshotData = StoredSnapshot;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types<R>>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<Types<R>>, option: RPCOption) -> AppendResult<R> {
         let request = append_from_raft(request);
-        let range = AppendRange::of(&request);
         let term = request.vote.term;
         let reply = self.send_rpc(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
         let PeerReply::Append(reply) = reply else { return Err(unexpected_reply()) };
         self.network.record_reply(self.node, term, reply);
-        append_response_to_raft(reply, &range).map_err(|error| decode_error(&error))
+        append_result_to_raft(reply).map_err(|error| decode_error(&error))
     }
 
     fn stream_append<'s, S>(
@@ -339,7 +334,7 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     async fn full_snapshot(
         &mut self,
         vote: openraft::Vote<LeaderId>,
-        snapshot: openraft::Snapshot<ElectedId, u64, RaftNode, StoredSnapshot>,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
@@ -362,7 +357,7 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     }
 }
 
-type AppendResult<R> = Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>;
+type AppendResult<R> = Result<openraft::raft::AppendResult<Types<R>>, RPCError<Types<R>>>;
 
 /// Sends Raft's requests on a stream, and returns the responses in order. Fails if a response times out.
 ///

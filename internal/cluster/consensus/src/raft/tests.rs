@@ -141,7 +141,7 @@ async fn a_committed_index_without_its_entry_is_ignored() {
     for (stored, expected) in [(id(1, 2), true), (id(2, 2), false), (id(1, 4), false), (id(2, 9), false)] {
         write(LogWrite::Committed(Some(stored)));
         let committed = adapter.read_committed().await.unwrap();
-        assert_eq!(committed.map(|found| found.index), Some(stored.index).filter(|_| expected), "{stored:?}");
+        assert_eq!(committed.map(|found| found.index), expected.then_some(stored.index), "{stored:?}");
     }
     write(LogWrite::Committed(Some(id(1, 1))));
     write(LogWrite::Purge(id(1, 2)));

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use jaco_state::{Commit, Outcome};
 use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder, leader_id_std};
-use openraft::{AsyncRuntime, Entry, EntryPayload, OptionalSend, RaftTypeConfig, Vote};
+use openraft::{AsyncRuntime, ChangeMembers, Entry, EntryPayload, Membership, OptionalSend, RaftTypeConfig, Vote};
 
 /// The stored bytes of a [`jaco_state::Entry`].
 #[derive(Clone, PartialEq, Eq)]
@@ -70,7 +70,9 @@ impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote<LeaderId>;
-    type Payload = EntryPayload<Proposal, u64, RaftNode>;
+    type Membership = Membership<u64, RaftNode>;
+    type MembershipEdit = ChangeMembers<u64, RaftNode>;
+    type Payload = EntryPayload<Proposal, Self::Membership>;
     type Entry = Entry<ElectedId, Self::Payload>;
     type AsyncRuntime = R;
     type Responder<T>

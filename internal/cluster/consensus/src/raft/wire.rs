@@ -3,21 +3,19 @@
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     VoteRequest as RaftVoteRequest, VoteResponse,
 };
 
 use super::convert::{entry_from_raft, entry_to_raft, log_id_from_raft, log_id_to_raft, vote_from_raft, vote_to_raft};
 use super::types::Types;
+use crate::log::Vote;
 use crate::runtime::Runtime;
 use crate::transport::append_reply::Outcome;
 use crate::transport::{
     AppendReply, AppendRequest, Flushed, MissingLog, OtherVote, TransferOutcome, TransferReply, TransferRequest,
     VoteReply, VoteRequest,
 };
-
-/// openraft's response to one request on an append stream.
-pub(crate) type AppendStreamResult<R> = openraft::raft::StreamAppendResult<Types<R>>;
 
 fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
@@ -49,63 +47,20 @@ pub(crate) fn append_to_raft<R: Runtime>(request: AppendRequest) -> io::Result<A
     })
 }
 
-pub(crate) fn append_result_from_raft<R: Runtime>(appended: &AppendStreamResult<R>) -> AppendReply {
+pub(crate) fn append_result_from_raft<R: Runtime>(appended: &AppendResult<Types<R>>) -> AppendReply {
     let outcome = match appended {
         Ok(upto) => Outcome::Flushed(Flushed { upto: upto.as_ref().map(log_id_from_raft) }),
-        Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(log_id_from_raft(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_from_raft(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => Outcome::Conflict(log_id_from_raft(log_id)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_from_raft(vote)),
     };
     AppendReply { outcome: Some(outcome) }
 }
 
-pub(crate) fn append_result_to_raft<R: Runtime>(reply: AppendReply) -> io::Result<AppendStreamResult<R>> {
+pub(crate) fn append_result_to_raft<R: Runtime>(reply: AppendReply) -> io::Result<AppendResult<Types<R>>> {
     match reply.outcome {
         Some(Outcome::Flushed(Flushed { upto })) => Ok(Ok(upto.map(log_id_to_raft))),
-        Some(Outcome::Conflict(at)) => Ok(Err(StreamAppendError::Conflict(log_id_to_raft(at)))),
-        Some(Outcome::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_to_raft(vote)))),
-        None => Err(invalid("the append response has no result")),
-    }
-}
-
-/// Converts the response to a request that was not part of a stream. openraft's response lacks the log IDs, so they
-/// are taken from the request.
-pub(crate) fn append_response_from_raft<R: Runtime>(
-    response: &AppendEntriesResponse<Types<R>>,
-    request: &AppendRange,
-) -> AppendReply {
-    let outcome = match response {
-        AppendEntriesResponse::Success => Outcome::Flushed(Flushed { upto: request.last }),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            Outcome::Flushed(Flushed { upto: upto.as_ref().map(log_id_from_raft) })
-        }
-        AppendEntriesResponse::Conflict => Outcome::Conflict(request.previous.unwrap_or_default()),
-        AppendEntriesResponse::HigherVote(vote) => Outcome::HigherVote(vote_from_raft(vote)),
-    };
-    AppendReply { outcome: Some(outcome) }
-}
-
-/// The log IDs of an append request: that of the entry before its first one, and that of its last entry.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct AppendRange {
-    previous: Option<crate::log::LogId>,
-    last: Option<crate::log::LogId>,
-}
-
-impl AppendRange {
-    pub(crate) fn of(request: &AppendRequest) -> Self {
-        AppendRange { previous: request.previous, last: request.last() }
-    }
-}
-
-pub(crate) fn append_response_to_raft<R: Runtime>(
-    reply: AppendReply,
-    request: &AppendRange,
-) -> io::Result<AppendEntriesResponse<Types<R>>> {
-    match reply.outcome {
-        Some(Outcome::Flushed(Flushed { upto })) if upto == request.last => Ok(AppendEntriesResponse::Success),
-        Some(Outcome::Flushed(Flushed { upto })) => Ok(AppendEntriesResponse::PartialSuccess(upto.map(log_id_to_raft))),
-        Some(Outcome::Conflict(_at)) => Ok(AppendEntriesResponse::Conflict),
-        Some(Outcome::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote_to_raft(vote))),
+        Some(Outcome::Conflict(at)) => Ok(Err(AppendError::Conflict { log_id: log_id_to_raft(at), hint: None })),
+        Some(Outcome::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_to_raft(vote)))),
         None => Err(invalid("the append response has no result")),
     }
 }
@@ -114,13 +69,18 @@ pub(crate) fn vote_request_from_raft<R: Runtime>(request: &RaftVoteRequest<Types
     VoteRequest {
         vote: vote_from_raft(&request.vote),
         last: request.last_log_id.as_ref().map(log_id_from_raft),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_to_raft<R: Runtime>(request: VoteRequest) -> RaftVoteRequest<Types<R>> {
+/// Converts a vote request for a node whose own vote is `own`.
+///
+/// A leadership transfer overrides only the lease of the leader that authorized it. The request does not name that
+/// leader, but it is the one of the term before the candidate's, and a term has at most one leader.
+pub(crate) fn vote_request_to_raft<R: Runtime>(request: VoteRequest, own: Vote) -> RaftVoteRequest<Types<R>> {
+    let is_from_own_leader = request.transfer && own.committed && own.term.saturating_add(1) == request.vote.term;
     RaftVoteRequest {
-        leadership_transfer: request.transfer,
+        leadership_transfer_from: is_from_own_leader.then(|| vote_to_raft(own)),
         ..RaftVoteRequest::new(vote_to_raft(request.vote), request.last.map(log_id_to_raft))
     }
 }

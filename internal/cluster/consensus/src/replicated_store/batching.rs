@@ -131,7 +131,7 @@ async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
 async fn send<R: Runtime>(inner: &Inner<R>, batch: &mut Vec<Queued>) {
     let (proposals, responders): (Vec<_>, Vec<_>) =
         batch.drain(..).map(|queued| (queued.proposal, queued.responder)).unzip();
-    let Ok(results) = inner.raft.client_write_many(proposals).await else { return };
+    let Ok(results) = inner.raft.client_write_many(proposals, Default::default()).await else { return };
     // An error means that Raft has stopped. It may already have written the proposal.
     deliver_results(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), write_result)), responders)
         .await;

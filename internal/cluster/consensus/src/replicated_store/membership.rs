@@ -213,6 +213,9 @@ fn rejection(error: &RaftMembershipError) -> MembershipError {
         RaftMembershipError::LearnerNotFound(missing) => MembershipError::NotAMember { node: NodeId(missing.node_id) },
         RaftMembershipError::EmptyMembership(_)
         | RaftMembershipError::UnsupportedMembershipTransition(_)
+        | RaftMembershipError::UnprovenReadWriteIntersection(_)
+        | RaftMembershipError::WriteVoterWithoutReceiveLogs(_)
+        | RaftMembershipError::UserDefined(_)
         | RaftMembershipError::NodeMetadataChanged(_) => MembershipError::Rejected { reason: error.to_string() },
     }
 }

@@ -203,7 +203,7 @@ fn config(timing: &Timing) -> Config {
         enable_leader_restore: Some(false),
         // By default, the backoff grows to a second, and a returning node would wait that long for the entries that it
         // missed.
-        backoff: "250ms 250ms 250ms".to_owned(),
+        backoff: Some("250ms 250ms 250ms".to_owned()),
         // The self-check enables elections once it has looked for signs that this node is a clone or was restored from
         // a disk snapshot.
         enable_elect: false,

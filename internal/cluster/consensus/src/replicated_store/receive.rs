@@ -16,11 +16,10 @@ use super::append::{Reservation, reserve_bytes};
 use super::batching::Arrival;
 use super::{Inner, ReplicatedStore, forward, read};
 use crate::data_dir::is_disk_full;
-use crate::log::{LogEntry, WriteKind};
+use crate::log::{LogEntry, Vote, WriteKind};
 use crate::raft::{
-    AppendRange, Types, append_response_from_raft, append_result_from_raft, append_to_raft, raft_snapshot,
-    transfer_reply_from_raft, transfer_to_raft, vote_from_raft, vote_reply_from_raft, vote_request_to_raft,
-    vote_to_raft,
+    Types, append_result_from_raft, append_to_raft, raft_snapshot, transfer_reply_from_raft, transfer_to_raft,
+    vote_from_raft, vote_reply_from_raft, vote_request_to_raft, vote_to_raft,
 };
 use crate::runtime::{Runtime, blocking};
 use crate::snapshot::{ReceiveError, Received};
@@ -87,6 +86,10 @@ fn malformed(error: &io::Error) -> Rejection {
 }
 
 impl<R: Runtime> Inner<R> {
+    fn vote(&self) -> Vote {
+        vote_from_raft(&self.raft.metrics().borrow_watched().vote)
+    }
+
     fn response(&self, reply: PeerReply) -> PeerResponse {
         PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.local_ms(), reply }
     }
@@ -148,18 +151,19 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
     match request.call {
         PeerCall::Append(request) => {
             inner.record_leader_request(from);
-            let range = AppendRange::of(&request);
             let _reservation = reserve_space(inner, &request).await?;
             let request = append_to_raft::<R>(request).map_err(|error| malformed(&error))?;
             let response = inner.raft.append_entries(request).await.map_err(|_fatal| stopped())?;
-            Ok(PeerReply::Append(append_response_from_raft(&response, &range)))
+            Ok(PeerReply::Append(append_result_from_raft::<R>(&response)))
         }
         PeerCall::Vote(request) => {
-            let response = inner.raft.vote(vote_request_to_raft(request)).await.map_err(|_fatal| stopped())?;
+            let response =
+                inner.raft.vote(vote_request_to_raft(request, inner.vote())).await.map_err(|_fatal| stopped())?;
             Ok(PeerReply::Vote(vote_reply_from_raft(&response)))
         }
         PeerCall::PreVote(request) => {
-            let response = inner.raft.pre_vote(vote_request_to_raft(request)).await.map_err(|_fatal| stopped())?;
+            let response =
+                inner.raft.pre_vote(vote_request_to_raft(request, inner.vote())).await.map_err(|_fatal| stopped())?;
             Ok(PeerReply::Vote(vote_reply_from_raft(&response)))
         }
         PeerCall::Transfer(request) => {
@@ -206,8 +210,7 @@ async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -
     let vote = chunk.vote;
     let id = chunk.id;
     if inner.machine.hub.view().index() >= id.index {
-        let vote = vote_from_raft(&inner.raft.metrics().borrow_watched().vote);
-        return Ok(ChunkReply { have: id.total, installed: Some(vote) });
+        return Ok(ChunkReply { have: id.total, installed: Some(inner.vote()) });
     }
     let (machine, owned_chunk) = (inner.machine.clone(), chunk.clone());
     let received = blocking(machine.snapshots.blocks(), move || Ok(machine.snapshots.receive(&owned_chunk))).await;

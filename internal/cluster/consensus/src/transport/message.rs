@@ -59,13 +59,6 @@ pub(crate) struct AppendRequest {
     pub committed: Option<LogId>,
 }
 
-impl AppendRequest {
-    /// Returns the last entry that the follower has after it has appended this request's entries.
-    pub(crate) fn last(&self) -> Option<LogId> {
-        self.entries.last().map(|entry| entry.id).or(self.previous)
-    }
-}
-
 /// A candidate's vote request, or its query whether it would receive the vote (pre-vote).
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct VoteRequest {

@@ -69,7 +69,7 @@ impl Link {
         let left = Arc::clone(&self.messages_left);
         let passes = move |_: &T| {
             std::future::ready(
-                left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok(),
+                left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok(),
             )
         };
         messages.take_while(passes).boxed()

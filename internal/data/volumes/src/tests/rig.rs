@@ -301,7 +301,7 @@ struct Link {
 fn forward<T: Send + 'static>(messages: BoxStream<'static, T>, left: &Arc<AtomicU64>) -> BoxStream<'static, T> {
     let left = Arc::clone(left);
     let passing = messages.take_while(move |_| {
-        let passes = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        let passes = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
         async move {
             sleep(TICK).await;
             passes

@@ -88,7 +88,7 @@ impl ByteAccount {
         let added = counted(before + bytes) - counted(before);
         let max = self.callers.limits.bytes;
         let try_add = |total: usize| (added == 0 || total + added <= max).then_some(total + added);
-        if self.callers.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, try_add).is_ok() {
+        if self.callers.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, try_add).is_ok() {
             self.bytes.store(before + bytes, Ordering::Relaxed);
             return Ok(());
         }

@@ -93,7 +93,7 @@ fn compose_values(service: &Value) -> Values {
 fn own_values(service: &ServiceSpec, theirs: &Values) -> Values {
     let (container, mut values) = (&service.container, Values::new());
     // For a service with only `build`, each tool generates its own image name.
-    let image = Some(container.image.clone()).filter(|_| theirs.contains_key("image"));
+    let image = theirs.contains_key("image").then(|| container.image.clone());
     let texts = [
         ("image", &image),
         ("user", &container.user),

@@ -52,8 +52,8 @@ impl EngineContainers for DockerEngine {
     fn start<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
         async move {
             let docker = self.client().await?;
-            self.with_timeout("start", LONG_TIMEOUT, docker.start_container(container, None::<StartContainerOptions>))
-                .await
+            let started = docker.start_container(container, None::<StartContainerOptions>);
+            self.with_timeout("start", LONG_TIMEOUT, started).await.map(drop)
         }
         .boxed()
     }
@@ -63,7 +63,8 @@ impl EngineContainers for DockerEngine {
             let docker = self.client().await?;
             let options = StopContainerOptionsBuilder::new().t(convert::whole_seconds(grace)).build();
             let timeout = grace.saturating_add(LONG_TIMEOUT);
-            ignore_not_found(self.with_timeout("stop", timeout, docker.stop_container(container, Some(options))).await)
+            let stopped = self.with_timeout("stop", timeout, docker.stop_container(container, Some(options))).await;
+            ignore_not_found(stopped.map(drop))
         }
         .boxed()
     }

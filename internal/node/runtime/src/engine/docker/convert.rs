@@ -167,7 +167,7 @@ fn process_state(status: Option<ContainerStateStatusEnum>) -> ProcessState {
         Some(ContainerStateStatusEnum::CREATED) => ProcessState::Created,
         Some(ContainerStateStatusEnum::RUNNING) => ProcessState::Running,
         Some(ContainerStateStatusEnum::PAUSED) => ProcessState::Paused,
-        Some(ContainerStateStatusEnum::EXITED) => ProcessState::Exited,
+        Some(ContainerStateStatusEnum::EXITED | ContainerStateStatusEnum::STOPPED) => ProcessState::Exited,
         Some(ContainerStateStatusEnum::DEAD) => ProcessState::Dead,
         Some(
             ContainerStateStatusEnum::RESTARTING

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bollard::query_parameters::{
-    CreateImageOptionsBuilder, ListContainersOptionsBuilder, PushImageOptionsBuilder, RemoveImageOptionsBuilder,
-    TagImageOptionsBuilder,
+    CreateImageOptionsBuilder, InspectImageOptions, ListContainersOptionsBuilder, PushImageOptionsBuilder,
+    RemoveImageOptionsBuilder, TagImageOptionsBuilder,
 };
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use jaco_types::{ImageInfo, repository_and_tag};
@@ -127,8 +127,8 @@ impl EngineImages for DockerEngine {
     fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>> {
         async move {
             let docker = self.client().await?;
-            let found =
-                self.with_timeout("inspect image", SHORT_TIMEOUT, docker.inspect_image(reference).map(Ok)).await?;
+            let inspected = docker.inspect_image(reference, None::<InspectImageOptions>);
+            let found = self.with_timeout("inspect image", SHORT_TIMEOUT, inspected.map(Ok)).await?;
             if let Err(bollard::errors::Error::JsonDataError { contents, .. }) = &found
                 && let Ok(names) = serde_json::from_str(contents)
             {
