@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/deploy.proto",
         "jaco/v1/error.proto",
         "jaco/v1/failover.proto",
+        "jaco/v1/git.proto",
         "jaco/v1/images.proto",
         "jaco/v1/internal.proto",
         "jaco/v1/monitoring.proto",
@@ -24,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/reboots.proto",
         "jaco/v1/sandboxes.proto",
         "jaco/v1/scheduling.proto",
+        "jaco/v1/sso.proto",
         "jaco/v1/tokens.proto",
         "jaco/v1/upgrades.proto",
         "jaco/v1/volumes.proto",
@@ -59,6 +61,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.PurgeLogsRequest",
         ".jaco.v1.SandboxTokens",
         ".jaco.v1.SandboxVariables",
+        ".jaco.v1.GitSettings",
+        ".jaco.v1.AddGitSourceRequest",
+        ".jaco.v1.SetGitSourceRequest",
+        ".jaco.v1.GitSource",
+        ".jaco.v1.GitSourceList",
+        ".jaco.v1.AddSsoProviderRequest",
+        ".jaco.v1.SsoLoginRequest",
+        ".jaco.v1.CompleteLoginRequest",
     ]);
     let builder = builder.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
     builder.compile_fds(descriptors)?;

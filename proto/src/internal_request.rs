@@ -52,6 +52,9 @@ internal_requests! {
     ReadHistory(NodeHistoryRequest) -> NodeHistory;
     ReadImageBlob(ImageBlobRequest) -> ImagePiece;
     ProbeReplication(ProbeReplicationRequest) -> ProbeReplicationResponse;
+    PollGit(PollGitRequest) -> PollGitResponse;
+    ReadGitLog(LiveGitLogRequest) -> LiveGitLog;
+    CompleteLogin(CompleteLoginRequest) -> SsoLogin;
     ReadVitals(VitalsRequest) -> Vitals;
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
     Relocate(RelocateRequest) -> RelocateResponse;

@@ -102,6 +102,8 @@ pub(crate) enum RemoteTrust {
 /// The credentials that authenticate the user to the daemon.
 #[derive(Debug, Clone)]
 pub(crate) enum Credentials {
+    /// Sufficient only for logging in.
+    Anonymous,
     /// A bearer token.
     Token(OperatorToken),
     /// A client certificate with its key.
@@ -122,17 +124,22 @@ impl Endpoint {
     pub fn from_options(options: &EndpointOptions) -> Result<Endpoint, UserError> {
         match &options.remote {
             None => Ok(Endpoint::Socket(options.socket.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_SOCKET)))),
-            Some(remote) => Remote::new(remote).map(Endpoint::Remote),
+            Some(remote) => Remote::new(remote, Credentials::of).map(Endpoint::Remote),
         }
+    }
+
+    /// Like [`Self::from_options`], but ignores the credentials, which may be missing or have expired.
+    ///
+    /// # Errors
+    /// `usage`.
+    pub fn anonymous(options: &RemoteOptions) -> Result<Endpoint, UserError> {
+        Remote::new(options, |_| Ok(Credentials::Anonymous)).map(Endpoint::Remote)
     }
 }
 
-impl Remote {
-    fn new(options: &RemoteOptions) -> Result<Remote, UserError> {
-        let servers =
-            options.servers.split(',').map(|server| Server::new(server.trim(), options.server_name.as_deref()));
-        let servers = servers.collect::<Result<_, _>>()?;
-        let credentials = match (&options.certificate, &options.token) {
+impl Credentials {
+    fn of(options: &RemoteOptions) -> Result<Credentials, UserError> {
+        Ok(match (&options.certificate, &options.token) {
             (Some((certificate, key)), _) => {
                 Credentials::Certificate { certificate: certificate.clone(), key: key.clone() }
             }
@@ -144,7 +151,19 @@ impl Remote {
                      JACO_TOKEN, or use a context with a client certificate or a token",
                 ));
             }
-        };
+        })
+    }
+}
+
+impl Remote {
+    fn new(
+        options: &RemoteOptions,
+        credentials: fn(&RemoteOptions) -> Result<Credentials, UserError>,
+    ) -> Result<Remote, UserError> {
+        let servers =
+            options.servers.split(',').map(|server| Server::new(server.trim(), options.server_name.as_deref()));
+        let servers = servers.collect::<Result<_, _>>()?;
+        let credentials = credentials(options)?;
         let fingerprint = options.ca_fingerprint.as_deref().map(fingerprint).transpose()?;
         let trust = match (&options.ca_cert, fingerprint) {
             (Some(file), fingerprint) => RemoteTrust::File(file.clone(), fingerprint),

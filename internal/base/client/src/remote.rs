@@ -30,6 +30,7 @@ pub(crate) type Authorization = MetadataValue<Ascii>;
 pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authorization>), UserError> {
     let (trust, ca_certificate) = trust(&remote.trust).await?;
     let (credential, authorization) = match &remote.credentials {
+        Credentials::Anonymous => (None, None),
         Credentials::Token(token) => {
             let header = Authorization::try_from(format!("Bearer {}", token.reveal().as_str()));
             let mut header = header.map_err(|error| UserError::internal("cannot send the token", error))?;

@@ -131,6 +131,16 @@ calls! {
     get_upgrade = upgrades::GET(GetUpgradeRequest) -> GetUpgradeResponse, Read;
     /// Lists floating IPs and managed DNS records.
     failover_list = failover::LIST(ListRequest) -> FailoverStatus, Read;
+    /// Lists the Git sources.
+    git_list = git::LIST(ListRequest) -> GitSourceList, Read;
+    /// Returns a deployment's Git runs, and the log of one.
+    git_runs = git::GET_RUNS(GetGitRunsRequest) -> GitRuns, Read;
+    /// Lists the identity providers and their rules.
+    sso_list = sso::LIST(ListRequest) -> SsoProviderList, Read;
+    /// Returns the URL at which a person logs in.
+    sso_begin_login = sso::BEGIN_LOGIN(BeginSsoLoginRequest) -> BeginSsoLoginResponse, Read;
+    /// Exchanges an authorization code or an ID token for a token.
+    sso_log_in = sso::LOG_IN(SsoLoginRequest) -> SsoLogin, Deduplicated;
     /// Returns the latest rolling reboot.
     reboot_get = reboots::GET(GetRebootRequest) -> Reboot, Read;
     /// Lists alert targets, firing alerts and silences.
@@ -169,6 +179,22 @@ changes! {
     cordon = scheduler::CORDON(CordonRequest) -> SchedulerResponse;
     /// Removes a secret.
     secret_remove = secrets::REMOVE(RemoveRequest) -> RemoveResponse;
+    /// Makes a deployment follow a Git branch.
+    git_add = git::ADD(AddGitSourceRequest) -> GitSource;
+    /// Changes a Git source.
+    git_set = git::SET(SetGitSourceRequest) -> GitSource;
+    /// Removes a Git source.
+    git_remove = git::REMOVE(RemoveRequest) -> RemoveResponse;
+    /// Applies the head of a branch again.
+    git_sync = git::SYNC(SyncGitRequest) -> SyncGitResponse;
+    /// Adds or updates an identity provider.
+    sso_add = sso::ADD(AddSsoProviderRequest) -> SsoProvider;
+    /// Removes an identity provider.
+    sso_remove = sso::REMOVE(RemoveRequest) -> RemoveResponse;
+    /// Adds a login rule.
+    sso_allow = sso::ALLOW(SsoAllowRequest) -> SsoProvider;
+    /// Removes a login rule.
+    sso_disallow = sso::DISALLOW(SsoDisallowRequest) -> SsoProvider;
     /// Adds an alert target.
     alert_add = alerts::ADD(AddAlertTargetRequest) -> AlertTarget;
     /// Removes an alert target.

@@ -27,8 +27,8 @@ pub use knot::Knot;
 pub use ports::dead_address;
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, blank_certificate, claim, cluster_meta, data_key,
-    deployed, deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of,
-    route, sandbox, service, service_name,
+    deployed, deployment_name, deployment_spec, git_run, git_source, hostname, ready_node, replica_desired,
+    replica_observed, revision_of, route, sandbox, service, service_name,
 };
 pub use store::{TestStore, cluster_store, delete_and_restore_each_record, empty_store};
 pub use store_wrapper::{AsStore, StoreWrapper};

@@ -135,6 +135,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         deploy_labels: Default::default(),
         node_rules: Default::default(),
         on_secret_change: Default::default(),
+        auto_update: None,
         restart_limits: Default::default(),
     }
 }
@@ -334,5 +335,44 @@ pub fn blank_certificate() -> IssuedCertificate {
         not_before_ms: 0,
         not_after_ms: 1,
         stored_at_ms: 0,
+    }
+}
+
+/// Returns the source of a deployment that follows `main`. Its secrets cannot be decrypted.
+pub fn git_source(name: &str) -> jaco_types::GitSource {
+    jaco_types::GitSource {
+        name: deployment_name(name),
+        overrides_name: false,
+        url: format!("https://git.example.org/{name}"),
+        branch: "main".to_owned(),
+        directory: String::new(),
+        files: Vec::new(),
+        profiles: Vec::new(),
+        previews: Vec::new(),
+        allows_privileged: false,
+        is_paused: false,
+        deploy_key: String::new(),
+        known_hosts: String::new(),
+        secret_files: Default::default(),
+        secrets: jaco_types::EncryptedValue { epoch: 1, bytes: String::new() },
+        added_at_ms: 0,
+        failure: None,
+    }
+}
+
+/// Returns the run that applied the first revision of a deployment.
+pub fn git_run(name: &str, subject: &str) -> jaco_types::GitRun {
+    jaco_types::GitRun {
+        source: deployment_name(name),
+        deployment: deployment_name(name),
+        number: 1,
+        branch: "main".to_owned(),
+        commit: "c0ffee12".repeat(5),
+        subject: subject.to_owned(),
+        state: jaco_types::GitRunState::Applied(1),
+        attempts: 1,
+        is_sync_requested: false,
+        started_at_ms: 0,
+        log: None,
     }
 }

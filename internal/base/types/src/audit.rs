@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 96] = [
+pub const AUDIT_TYPES: [&str; 106] = [
     "apply",
     "delete",
     "rollback",
@@ -98,6 +98,16 @@ pub const AUDIT_TYPES: [&str; 96] = [
     "reboot_requested",
     "reboot_started",
     "reboot_finished",
+    "git_source_add",
+    "git_source_set",
+    "git_source_remove",
+    "git_sync",
+    "git_run",
+    "sso_provider_add",
+    "sso_provider_remove",
+    "sso_rule_add",
+    "sso_rule_remove",
+    "sso_login",
 ];
 
 /// Looks up an audit event type by name, ignoring case.

@@ -21,6 +21,7 @@ mod dashboard;
 mod deployment;
 mod encrypted;
 mod failover;
+mod git;
 mod image;
 mod job;
 mod key;
@@ -34,6 +35,7 @@ mod replicated_volume;
 mod rollout;
 mod rules;
 mod sandbox;
+mod sso;
 mod upgrade;
 mod volume;
 
@@ -54,6 +56,7 @@ pub use dashboard::{DashboardLogin, DashboardSite};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use encrypted::{EncryptedValues, RevisionTexts};
 pub use failover::{DnsName, DnsZone, FloatingIp, is_public_address};
+pub use git::{GitRun, GitRunState, GitSource};
 pub use image::{LatePin, PushedImage};
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
@@ -72,6 +75,7 @@ pub use replicated_volume::{
 pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollout, VerificationState, service_key};
 pub use rules::{Component, KindRules, Visibility};
 pub use sandbox::Sandbox;
+pub use sso::{SsoClient, SsoProvider, SsoRule};
 pub use upgrade::{Upgrade, UpgradeOutcome};
 pub use volume::{
     CopyKind, CopyState, DataOwner, Divergence, MAX_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer, is_random_name,

@@ -240,6 +240,12 @@ codes! {
     ProviderFailed = "provider_failed", 9, false;
     /// A rolling reboot stopped before its last node had recovered.
     RebootFailed = "reboot_failed", 9, false;
+    /// No deployment with this name follows a Git branch, or it has no such run.
+    GitSourceNotFound = "git_source_not_found", 4, false;
+    /// A repository cannot be read, or a commit was not applied.
+    GitFailed = "git_failed", 9, false;
+    /// The cluster has no such identity provider, or the provider has no such rule.
+    SsoProviderNotFound = "sso_provider_not_found", 4, false;
 }
 
 impl fmt::Display for ErrorCode {

@@ -94,6 +94,7 @@ impl HostAccess {
             templates: _,
             deploy_labels: _,
             on_secret_change: _,
+            auto_update: _,
             pull_policy: _,
             architectures: _,
             image_source: _,

@@ -234,11 +234,21 @@ name_type!(
      characters, and not be a reserved name (local, system, scheduler, rollout, runtime, ingress, discovery)",
     |text| {
         let without_at_signs: String = text.chars().map(|c| if c == '@' { '-' } else { c }).collect();
-        !OperatorName::is_reserved(text) && !text.starts_with('@') && is_container_name(&without_at_signs, 63)
+        let is_chosen =
+            !OperatorName::is_reserved(text) && !text.starts_with('@') && is_container_name(&without_at_signs, 63);
+        is_chosen || OperatorName::is_temporary(text)
     }
 );
 
 impl OperatorName {
+    /// Whether this is the generated name of a token for an SSO login or a Git run. Such names are reserved.
+    pub fn is_temporary(text: &str) -> bool {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-@:/+".contains(c);
+        ["sso:", "git:"].iter().any(|prefix| text.starts_with(prefix))
+            && text.len() <= 160
+            && text.chars().all(is_allowed)
+    }
+
     /// Whether a name is reserved for the system. Using it for an operator fails with `reserved_identity`.
     ///
     /// The reserved names are those that the audit log uses for daemon components, and every name that contains `:`.

@@ -83,7 +83,8 @@ pub use sessions::{
     SessionTableOptions, SyncMeter,
 };
 pub use signing::{
-    NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, ca_certificate_pem, has_names, sign_node, sign_operator,
+    NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, ca_certificate_pem, ca_fingerprint, has_names, sign_node,
+    sign_operator,
 };
 pub use upgrades::{UPGRADES_LOOP, UpgradeStep, spawn_upgrade_loop};
 pub use wake::wake_on_changes;

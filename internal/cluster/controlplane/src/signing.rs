@@ -91,3 +91,12 @@ pub fn ca_certificate_pem(view: &View) -> Result<String, UserError> {
         .map(|authority| authority.certificate.clone())
         .ok_or_else(|| ClusterError::Uninitialized.into())
 }
+
+/// Returns the SHA-256 of the CA certificate, in hexadecimal.
+///
+/// # Errors
+/// `cluster_uninitialized`.
+pub fn ca_fingerprint(view: &View) -> Result<String, UserError> {
+    let certificate = jaco_identity::Certificate::from_pem(&ca_certificate_pem(view)?);
+    Ok(certificate.map_err(|error| UserError::internal("cannot read the cluster CA", error))?.fingerprint().to_string())
+}

@@ -22,6 +22,7 @@ mod clock;
 mod command;
 #[cfg(test)]
 mod fixture;
+mod git;
 mod images;
 mod machine;
 mod memory_store;

@@ -67,6 +67,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         deploy_labels: Default::default(),
         node_rules: Default::default(),
         on_secret_change: Default::default(),
+        auto_update: None,
         restart_limits: Default::default(),
     }
 }

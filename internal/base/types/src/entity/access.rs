@@ -33,12 +33,20 @@ pub struct Token {
     pub issued_at_ms: u64,
     /// Cluster time of the revocation; `None` while the token is active.
     pub revoked_at_ms: Option<u64>,
+    /// When a temporary token, such as that of an SSO login, stops working. Since feature level 8. Its name has a
+    /// colon, so an older node cannot parse the record and ignore the expiry.
+    pub expires_at_ms: Option<u64>,
     /// SHA-256 hashes of the public keys of this identity's client certificates, lower-case hex. Certificates with
     /// other keys are rejected.
     pub certificate_keys: BTreeSet<String>,
 }
 
 impl Token {
+    /// Returns whether this is a temporary token that has expired.
+    pub fn has_expired(&self, now_ms: u64) -> bool {
+        self.expires_at_ms.is_some_and(|expires_at_ms| expires_at_ms <= now_ms)
+    }
+
     /// Returns the identity's permissions. They apply only while the token is active.
     pub fn permissions(&self) -> Permissions {
         Permissions { role: self.role, allows_privileged: self.allows_privileged }

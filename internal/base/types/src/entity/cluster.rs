@@ -113,6 +113,13 @@ impl ClusterMeta {
     pub const REPLICATION_LEVEL: u32 = 8;
     /// First feature level with [`crate::DeploymentSpec::is_compose_up`].
     pub const COMPOSE_UP_LEVEL: u32 = 8;
+    /// First feature level with Git sources, single sign-on, tokens that expire, and `auto_update`.
+    pub const DELIVERY_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::DELIVERY_LEVEL`].
+    pub fn has_delivery(&self) -> bool {
+        self.feature_level >= Self::DELIVERY_LEVEL
+    }
 
     /// Whether every node supports [`Self::COMPOSE_UP_LEVEL`].
     pub fn has_compose_up(&self) -> bool {

@@ -37,6 +37,19 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// Returns what became of a revision, as `jaco history` shows it.
+    pub fn result_of(&self, revision: u64) -> &'static str {
+        if revision == self.active_revision {
+            self.status.as_str()
+        } else if self.outcomes.aborted.contains(&revision) {
+            "aborted"
+        } else if self.outcomes.ran.contains(&revision) {
+            "ran"
+        } else {
+            "superseded"
+        }
+    }
+
     /// Returns the desired replica count for a service of the active revision.
     pub fn replicas_of(&self, name: &ServiceName, service: &ServiceSpec) -> u32 {
         let autoscaled_count = self.autoscaled.get(name).copied().unwrap_or(1);

@@ -140,6 +140,36 @@ impl EncryptedValues for BackupSettings {
     }
 }
 
+impl EncryptedValues for GitSource {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
+        vec![&self.secrets]
+    }
+
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
+        vec![&mut self.secrets]
+    }
+}
+
+impl EncryptedValues for GitRun {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
+        self.log.iter().collect()
+    }
+
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
+        self.log.iter_mut().collect()
+    }
+}
+
+impl EncryptedValues for SsoProvider {
+    fn encrypted_values(&self) -> Vec<&EncryptedValue> {
+        self.client.iter().flat_map(|client| &client.secret).collect()
+    }
+
+    fn encrypted_values_mut(&mut self) -> Vec<&mut EncryptedValue> {
+        self.client.iter_mut().flat_map(|client| &mut client.secret).collect()
+    }
+}
+
 /// Implements the trait for records without encrypted values. The copies in a [`DataKey`] do not count: each is
 /// encrypted with a node's own key, not with a data key.
 macro_rules! no_encrypted_values {

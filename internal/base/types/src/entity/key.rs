@@ -118,6 +118,12 @@ pub enum Kind {
     Reboot = 53,
     /// [`ReplicatedVolume`].
     ReplicatedVolume = 54,
+    /// [`GitSource`].
+    GitSource = 55,
+    /// [`GitRun`].
+    GitRun = 56,
+    /// [`SsoProvider`].
+    SsoProvider = 57,
 }
 
 /// A record type in the store.
@@ -260,6 +266,9 @@ entities! {
     DnsName, |record| record.name.to_string();
     Reboot, |_record| CLUSTER_KEY.to_owned();
     ReplicatedVolume, |record| record.number.to_string();
+    GitSource, |record| record.name.to_string();
+    GitRun, |record| GitRun::key_of(&record.deployment, record.number);
+    SsoProvider, |record| record.name.clone();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

@@ -35,6 +35,8 @@ pub enum Component {
     Failover,
     /// Each node's control loop for rolling reboots.
     Reboot,
+    /// The leader's tasks that follow Git branches.
+    Git,
 }
 
 /// Which clients may read the raw records of a kind.
@@ -113,6 +115,9 @@ impl Kind {
             Kind::FloatingIp => (Admin, Hidden, &[Component::Failover, Discovery]),
             Kind::DnsZone => (Admin, Hidden, &[Issuer, Rotation]),
             Kind::DnsName => (Admin, Hidden, &[Component::Failover]),
+            Kind::GitSource => (Admin, Hidden, &[Component::Git, Rotation]),
+            Kind::GitRun => (Deployer, Hidden, &[Component::Git, Rotation]),
+            Kind::SsoProvider => (Admin, Hidden, &[Rotation]),
             Kind::Sandbox => (Role::Sandbox, Hidden, &[Component::Sandboxes, Rotation]),
         };
         KindRules { write_role, visibility, wakes }
@@ -182,6 +187,9 @@ impl Entity {
             | Entity::DnsName(_)
             | Entity::Preview(_)
             | Entity::BackupResult(_)
+            | Entity::GitSource(_)
+            | Entity::GitRun(_)
+            | Entity::SsoProvider(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -205,6 +213,8 @@ impl Entity {
             Entity::LatePin(record) => Some(&record.deployment),
             Entity::Preview(record) => Some(&record.name),
             Entity::Sandbox(record) => Some(&record.deployment),
+            Entity::GitSource(record) => Some(&record.name),
+            Entity::GitRun(record) => Some(&record.deployment),
             Entity::BackupResult(record) => record.subject.deployment(),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
@@ -242,6 +252,7 @@ impl Entity {
             | Entity::FloatingIp(_)
             | Entity::DnsZone(_)
             | Entity::DnsName(_)
+            | Entity::SsoProvider(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

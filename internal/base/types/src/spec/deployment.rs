@@ -191,6 +191,9 @@ pub struct ServiceSpec {
     /// How containers pick up a changed secret.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_secret_change: OnSecretChange,
+    /// When the service is updated if its tag has moved. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub auto_update: Option<super::Schedule>,
     /// When the image is pulled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_policy: PullPolicy,

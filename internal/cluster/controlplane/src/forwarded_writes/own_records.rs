@@ -83,6 +83,9 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
         | Kind::DashboardLogin
         | Kind::DnsZone
         | Kind::DnsName
+        | Kind::GitSource
+        | Kind::GitRun
+        | Kind::SsoProvider
         | Kind::NodeOperation => false,
     }
 }

@@ -25,6 +25,7 @@ fn token(name: &str, role: Role, revoked_at_ms: Option<u64>) -> Token {
         deployments: Default::default(),
         issued_at_ms: 1,
         revoked_at_ms,
+        expires_at_ms: None,
         certificate_keys: Default::default(),
     }
 }

@@ -228,6 +228,10 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     pause_backups(&mut transaction, view, new, keys)?;
     if new.origin == Origin::Backup {
         pause_failover(&mut transaction, view);
+        // A newer commit must not run its migrations before the volumes have been restored.
+        for source in view.list::<jaco_types::GitSource>() {
+            transaction.put(jaco_types::GitSource { is_paused: true, ..source.clone() });
+        }
     }
     // After a restore from a backup, delete the firing alerts. They belong to the old cluster, which may still have
     // those problems.

@@ -47,6 +47,8 @@ pub(crate) enum MissingFeature {
     Replication,
     #[error("a node runs a version that does not support `reading: compose-up`; upgrade all nodes first")]
     ComposeUp,
+    #[error("a node runs a version that does not support `auto_update`; upgrade all nodes first")]
+    AutoUpdate,
     /// Only a warning.
     #[error(
         "`restart` in `depends_on` of {} has no effect yet; upgrade all nodes and apply again",

@@ -59,6 +59,7 @@ impl NewToken {
             deployments: self.deployments,
             issued_at_ms: now_ms,
             revoked_at_ms: None,
+            expires_at_ms: None,
             certificate_keys: self.certificate_keys,
         }
     }

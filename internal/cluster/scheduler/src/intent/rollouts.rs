@@ -51,6 +51,10 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
     if spec.is_compose_up && !view.cluster().is_some_and(ClusterMeta::has_compose_up) {
         return Err(MissingFeature::ComposeUp.into());
     }
+    let has_auto_update = spec.services.values().any(|service| service.auto_update.is_some());
+    if has_auto_update && !view.cluster().is_some_and(ClusterMeta::has_delivery) {
+        return Err(MissingFeature::AutoUpdate.into());
+    }
     if spec.sandbox_templates().next().is_some() {
         super::access::check_sandboxes_level(view)?;
     }

@@ -29,6 +29,9 @@ pub fn clean_up_previews(view: &View, term: u64, now_ms: u64) -> Vec<Transaction
 /// passed its expiry, because a single wrong clock must not delete data. The cluster time advances only with a write,
 /// so an expiry on the leader's clock first causes a no-op write.
 fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
+    if view.branch_of_preview(&preview.name).is_some() {
+        return None;
+    }
     if view.now_ms() >= preview.expires_at_ms {
         let mut transaction = intent::delete(view, &preview.name, Actor::System.as_str()).ok()?.transaction;
         transaction.audit("preview_expired", [("deployment", preview.name.as_str())]);

@@ -72,6 +72,9 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::FloatingIp
         | Kind::DnsZone
         | Kind::DnsName
+        | Kind::GitSource
+        | Kind::GitRun
+        | Kind::SsoProvider
         | Kind::Reboot
         | Kind::Upgrade
         | Kind::Token

@@ -27,6 +27,8 @@ pub(super) struct StoredToken {
     #[serde(default, skip_serializing_if = "is_default")]
     revoked_at_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
+    expires_at_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
     certificate_keys: BTreeSet<String>,
 }
 
@@ -48,11 +50,22 @@ impl From<Token> for StoredToken {
             deployments,
             issued_at_ms,
             revoked_at_ms,
+            expires_at_ms,
             certificate_keys,
         } = token;
         let (role, limit) =
             if deployments.is_limited() { (None, Some(Limit { role, deployments })) } else { (Some(role), None) };
-        StoredToken { identity, hash, role, limit, allows_privileged, issued_at_ms, revoked_at_ms, certificate_keys }
+        StoredToken {
+            identity,
+            hash,
+            role,
+            limit,
+            allows_privileged,
+            issued_at_ms,
+            revoked_at_ms,
+            expires_at_ms,
+            certificate_keys,
+        }
     }
 }
 
@@ -68,6 +81,7 @@ impl TryFrom<StoredToken> for Token {
             allows_privileged,
             issued_at_ms,
             revoked_at_ms,
+            expires_at_ms,
             certificate_keys,
         } = stored;
         let (role, deployments) = match (role, limit) {
@@ -83,6 +97,7 @@ impl TryFrom<StoredToken> for Token {
             deployments,
             issued_at_ms,
             revoked_at_ms,
+            expires_at_ms,
             certificate_keys,
         })
     }

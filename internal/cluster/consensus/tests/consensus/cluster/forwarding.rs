@@ -213,6 +213,7 @@ async fn a_forwarded_write_is_authorized_again_by_the_leader() {
         deployments: Default::default(),
         issued_at_ms: 1,
         revoked_at_ms,
+        expires_at_ms: None,
         certificate_keys: Default::default(),
     };
     let write_as = |actor: &str, key: &str| {
