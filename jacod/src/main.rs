@@ -14,6 +14,7 @@ mod daemon;
 mod dashboard_site;
 mod data_dir;
 mod data_plane;
+mod delivery;
 mod demand;
 mod diagnostics;
 mod disks;

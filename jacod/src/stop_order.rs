@@ -24,6 +24,8 @@ pub(crate) const DEMAND: &str = "demand";
 pub(crate) const FAILED_REQUESTS: &str = "failed-requests";
 pub(crate) const FAILOVER: &str = "failover";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
+pub(crate) const GIT: &str = "git";
+pub(crate) const IMAGE_UPDATES: &str = "image-updates";
 pub(crate) const SANDBOXES: &str = "sandboxes";
 pub(crate) const SANDBOX_GATEWAY: &str = "sandbox-gateway";
 pub(crate) const SESSION: &str = "session";
@@ -34,6 +36,8 @@ pub(crate) const UNUSED_CONNECTIONS: &str = "unused-connections";
 pub(crate) const STOP_ORDER: &[&[&str]] = &[
     // The leader's node loops must not evaluate other nodes while this node stops receiving their heartbeats.
     LEADER_LOOPS,
+    // These use the API. A run that lost it would count as failed, whereas the next leader repeats an interrupted one.
+    &[GIT, IMAGE_UPDATES],
     // Tasks that accept requests stop before those that execute them.
     &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
     &[

@@ -132,5 +132,7 @@ pub(super) struct ClusterParts {
     pub(super) sandboxes: Sandboxes,
     pub(super) alerts: Alerts,
     pub(super) failover: Failover,
+    pub(super) git: Arc<jaco_git::GitSources>,
+    pub(super) sso: Arc<jaco_sso::Sso>,
     pub(super) backups: Backups,
 }

@@ -28,6 +28,7 @@ mod order;
 mod records;
 mod registry;
 mod replication;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -1,11 +1,11 @@
-//! Implements the two OCI distribution API calls that a pull needs.
+//! Implements the OCI distribution API calls that a pull and a check for updates need.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::ACCEPT;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Method};
 
 use jaco_http_client::{Proxies, printable};
 
@@ -46,13 +46,31 @@ impl RegistryClient {
             return Err(invalid(upstream, digest_or_tag, "tag or digest"));
         };
         self.requests.check_reachable(upstream)?;
-        let manifest = Resource { path: format!("manifests/{digest_or_tag}"), name: format!("{kind} {digest_or_tag}") };
+        let manifest = Resource {
+            method: Method::GET,
+            path: format!("manifests/{digest_or_tag}"),
+            name: format!("{kind} {digest_or_tag}"),
+        };
         let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES))]);
         let attempt = || async {
             let mut response = self.requests.get(upstream, &manifest, &headers).await?;
             response.read(MAX_MANIFEST_BYTES).await.map_err(|error| Failure::from_body_error(upstream, &error))
         };
         self.requests.retry(upstream, attempt).await
+    }
+
+    /// Returns the digest that a tag points to, or `None` if the registry does not state it. Uses a HEAD request, which
+    /// does not count toward Docker Hub's pull limit.
+    pub async fn digest(&self, upstream: &Upstream, tag: &str) -> Result<Option<String>, RegistryError> {
+        if !is_tag(tag) {
+            return Err(invalid(upstream, tag, "tag"));
+        }
+        self.requests.check_reachable(upstream)?;
+        let manifest = Resource { method: Method::HEAD, path: format!("manifests/{tag}"), name: format!("tag {tag}") };
+        let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES))]);
+        let response = self.requests.retry(upstream, || self.requests.get(upstream, &manifest, &headers)).await?;
+        let digest = response.headers.get("docker-content-digest").and_then(|digest| digest.to_str().ok());
+        Ok(digest.filter(|digest| is_digest(digest)).map(str::to_owned))
     }
 
     /// Starts downloading a layer or configuration. An interrupted download is resumed up to five times, and times out
@@ -62,7 +80,7 @@ impl RegistryClient {
             return Err(invalid(upstream, digest, "digest"));
         }
         self.requests.check_reachable(upstream)?;
-        let blob = Resource { path: format!("blobs/{digest}"), name: format!("blob {digest}") };
+        let blob = Resource { method: Method::GET, path: format!("blobs/{digest}"), name: format!("blob {digest}") };
         download::start(self.requests.clone(), upstream.clone(), blob).await
     }
 }

@@ -1,7 +1,7 @@
 //! Follows redirects. `Authorization` is sent only to the scheme, host and port that it was meant for.
 
 use http::header::{AUTHORIZATION, LOCATION};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use url::{Position, Url};
 
 use crate::failure::{Failure, status_text};
@@ -15,13 +15,13 @@ const MAX_REDIRECTS: usize = 10;
 pub(crate) async fn follow(
     transport: &Transport,
     upstream: &Upstream,
-    start: &Url,
+    (method, start): (&Method, &Url),
     mut headers: HeaderMap,
 ) -> Result<HttpResponse, Failure> {
     let mut url = start.clone();
     let mut is_cross_origin = false;
     for redirects in 0..=MAX_REDIRECTS {
-        let sent = transport.get(upstream.repository.registry(), &url, headers.clone()).await;
+        let sent = transport.send(upstream.repository.registry(), (method, &url), headers.clone()).await;
         let mut response = sent.map_err(|error| match Failure::from_send_error(upstream, error) {
             // Do not report this as `NoConnection`, which would trigger the plain HTTP fallback. The first server
             // responded, so its scheme is correct.

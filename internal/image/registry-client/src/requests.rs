@@ -30,6 +30,8 @@ const MAX_ENTRIES: usize = 256;
 
 /// A manifest or blob in a repository.
 pub(crate) struct Resource {
+    /// `GET` or `HEAD`.
+    pub(crate) method: http::Method,
     /// The path under the repository, such as `manifests/latest`.
     pub(crate) path: String,
     /// The name for messages, such as `tag latest`.
@@ -162,7 +164,7 @@ impl Requests {
         let send = |authorization: Option<_>| {
             let mut headers = headers.clone();
             headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-            Box::pin(follow(&self.transport, upstream, &url, headers))
+            Box::pin(follow(&self.transport, upstream, (&resource.method, &url), headers))
         };
         let slot = self.grants.get_or_insert(upstream.clone(), Arc::default(), MAX_TOKEN_TTL);
         let (mut authorization, seen_renewals) = slot.current().await;

@@ -63,12 +63,14 @@ impl Grant {
             .extend_pairs(server.scope.split_whitespace().filter(|scope| *scope != pull).map(|scope| ("scope", scope)));
         let basic = upstream.login.as_ref().and_then(Grant::basic);
         let headers = HeaderMap::from_iter(basic.map(|basic| (AUTHORIZATION, basic.value)));
-        let mut response = follow(transport, upstream, &url, headers).await.map_err(|failure| match failure {
-            // Do not report this as `NoConnection`, which would trigger the plain HTTP fallback. The registry
-            // responded, so its scheme is correct.
-            Failure::NoConnection(reason) => Failure::unreachable(upstream, format!("its token server {reason}")),
-            failure => failure,
-        })?;
+        let mut response = follow(transport, upstream, (&http::Method::GET, &url), headers).await.map_err(
+            |failure| match failure {
+                // Do not report this as `NoConnection`, which would trigger the plain HTTP fallback. The registry
+                // responded, so its scheme is correct.
+                Failure::NoConnection(reason) => Failure::unreachable(upstream, format!("its token server {reason}")),
+                failure => failure,
+            },
+        )?;
         if !response.status.is_success() {
             return Err(Failure::from_response(upstream, response, None).await);
         }

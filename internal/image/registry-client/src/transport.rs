@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::{HeaderMap, Method};
 use jaco_http_client::{Client, Connection, Proxies, Request, cause, host_and_port, within};
 use url::Url;
 
@@ -36,12 +36,17 @@ impl Transport {
         Transport { certs_d, client: Client::new(proxies) }
     }
 
-    /// Sends a GET request. As in Docker, the CAs of `registry` also apply to its token server and its storage.
-    pub(crate) async fn get(&self, registry: &str, url: &Url, headers: HeaderMap) -> Result<HttpResponse, SendError> {
+    /// Sends a request without a body. As in Docker, the CAs of `registry` also apply to its token server and its storage.
+    pub(crate) async fn send(
+        &self,
+        registry: &str,
+        (method, url): (&Method, &Url),
+        headers: HeaderMap,
+    ) -> Result<HttpResponse, SendError> {
         let host = host_and_port(url);
         let opened = within(CONNECT_TIMEOUT, Box::pin(self.open(registry, url))).await;
         let connection = opened.map_err(|error| SendError::NoConnection(format!("{host}: {}", cause(&error))))?;
-        let request = Request { headers, ..Request::get(url.clone()) };
+        let request = Request { method: method.clone(), headers, ..Request::get(url.clone()) };
         let sent = async { connection.send(request.into_http()?, RESPONSE_TIMEOUT).await };
         sent.await.map_err(|error| {
             let reason = format!("{host}: {}", cause(&error));

@@ -39,7 +39,7 @@ impl images_server::Images for Api {
             let view = self.view_for(&caller)?;
             let (nodes, lookups) = tokio::join!(
                 self.call_all_nodes(&view, v1::NodeImagesRequest {}),
-                self.look_up_tags(list::active_tags(&view), LOOKUP_TIMEOUT)
+                self.check_tags(list::active_tags(&view), LOOKUP_TIMEOUT)
             );
             Ok(list::render(&view, &nodes, &lookups))
         })

@@ -26,6 +26,8 @@ mod deploy;
 mod diff;
 mod exec;
 mod failover;
+mod git;
+mod image_updates;
 mod images;
 mod keys;
 mod limits;
@@ -58,6 +60,7 @@ mod scrape;
 mod secrets;
 mod serve;
 mod site;
+mod sso;
 mod status_watch;
 #[cfg(test)]
 mod tests;
@@ -120,6 +123,10 @@ pub struct Parts {
     pub alerts: Option<jaco_alerts::Alerts>,
     /// Manages floating IPs and DNS records. `None` until the node belongs to a cluster.
     pub failover: Option<jaco_failover::Failover>,
+    /// Manages Git sources. `None` until the node belongs to a cluster.
+    pub git: Option<Arc<jaco_git::GitSources>>,
+    /// Manages single sign-on. `None` until the node belongs to a cluster.
+    pub sso: Option<Arc<jaco_sso::Sso>>,
     /// Manages sandboxes. `None` until the node belongs to a cluster.
     pub sandboxes: Option<jaco_sandboxes::Sandboxes>,
     /// This daemon's control loops, log level and metrics.
@@ -171,6 +178,14 @@ impl Parts {
 
     fn failover(&self) -> Result<&jaco_failover::Failover, UserError> {
         self.failover.as_ref().ok_or_else(uninitialized)
+    }
+
+    fn git(&self) -> Result<&jaco_git::GitSources, UserError> {
+        self.git.as_deref().ok_or_else(uninitialized)
+    }
+
+    fn sso(&self) -> Result<&jaco_sso::Sso, UserError> {
+        self.sso.as_deref().ok_or_else(uninitialized)
     }
 
     fn sandboxes(&self) -> Result<&jaco_sandboxes::Sandboxes, UserError> {

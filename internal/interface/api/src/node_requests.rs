@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use jaco_proto::{InternalRequest, decode_response, v1};
-use jaco_state::View;
+use jaco_state::{Leadership, View};
 use jaco_types::{ErrorCode, Node, NodeId, UserError};
 
 use crate::Api;
@@ -53,6 +53,16 @@ impl Api {
         let record =
             record.ok_or_else(|| UserError::new(ErrorCode::NodeNotFound, "the node was removed from the cluster"))?;
         call_node(&*self.parts().other_nodes, &record, request, Q::TIMEOUT).await
+    }
+
+    /// Sends a request to the leader, which may be this node.
+    pub(crate) async fn call_leader<Q: NodeHandler>(&self, request: Q) -> Result<Q::Response, UserError> {
+        let leader = match self.parts().store.leadership() {
+            Leadership::Leader { .. } => Some(self.parts().node),
+            Leadership::Follower { leader } => leader,
+        };
+        let no_leader = || UserError::new(ErrorCode::NoLeader, "the cluster has no leader; retry in a moment");
+        self.call_node(leader.ok_or_else(no_leader)?, request).await
     }
 
     /// Sends a request to all nodes concurrently. A node that is down yields an error immediately.

@@ -33,14 +33,24 @@ pub(crate) struct Pinned {
 
 impl Api {
     /// Resolves these tags in their registries, with one timeout for all of them.
-    pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, lookup_timeout: Duration) -> Lookups {
-        let deadline = Instant::now() + lookup_timeout;
-        let look_up = |tag: String| async move {
-            let lookup = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
-            let timed_out = |_| Err(format!("the registry did not respond within {} s", lookup_timeout.as_secs()));
-            (tag, lookup.unwrap_or_else(timed_out))
+    async fn look_up_tags(&self, tags: BTreeSet<String>, lookup_timeout: Duration) -> Lookups {
+        look_up_all(tags, lookup_timeout, |tag| async move { self.parts().containers.look_up_image(&tag).await }).await
+    }
+
+    /// Returns only the digests of these tags. Docker downloads a manifest for that, which registries count as a pull,
+    /// so it is asked only if a HEAD request is not possible.
+    pub(crate) async fn check_tags(&self, tags: BTreeSet<String>, lookup_timeout: Duration) -> Lookups {
+        let check = |tag: String| async move {
+            let checked = match self.parts().images() {
+                Ok(images) => Box::pin(images.current_digest(&tag)).await?,
+                Err(_) => None,
+            };
+            match checked {
+                Some(digest) => Ok(ImageInfo { digest, architectures: BTreeSet::new() }),
+                None => self.parts().containers.look_up_image(&tag).await,
+            }
         };
-        stream::iter(tags).map(look_up).buffer_unordered(MAX_CONCURRENT_LOOKUPS).collect().await
+        look_up_all(tags, lookup_timeout, check).await
     }
 
     /// Adds the missing architectures: Docker reports no platform for a single OCI manifest. An image whose
@@ -125,6 +135,20 @@ impl Api {
         }
         Ok(Pinned::default())
     }
+}
+
+async fn look_up_all<F: Future<Output = Result<ImageInfo, String>>>(
+    tags: BTreeSet<String>,
+    lookup_timeout: Duration,
+    look_up: impl Fn(String) -> F,
+) -> Lookups {
+    let deadline = Instant::now() + lookup_timeout;
+    let with_deadline = |tag: String| {
+        let lookup = timeout_at(deadline, look_up(tag.clone()));
+        let timed_out = move |_| Err(format!("the registry did not respond within {} s", lookup_timeout.as_secs()));
+        async move { (tag, lookup.await.unwrap_or_else(timed_out)) }
+    };
+    stream::iter(tags).map(with_deadline).buffer_unordered(MAX_CONCURRENT_LOOKUPS).collect().await
 }
 
 fn image_remarks(view: &View, spec: &DeploymentSpec, configs: &ImageConfigs) -> Vec<v1::Remark> {

@@ -120,6 +120,10 @@ impl Api {
                 .flat_map(|deployment| render::jobs(&view, deployment))
                 .filter(|job| matches_service(&job.name))
                 .collect(),
+            git_runs: (view.latest_git_runs().into_iter())
+                .filter(|run| matches_deployment(run.deployment.as_str()))
+                .map(|run| jaco_git::render_run(&view, run))
+                .collect(),
             deployments: deployments().map(render).collect(),
             replicas,
             problems,

@@ -16,6 +16,7 @@ use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
 use jaco_proto::v1::failover_server::FailoverServer;
+use jaco_proto::v1::git_server::GitServer;
 use jaco_proto::v1::images_server::ImagesServer;
 use jaco_proto::v1::monitoring_server::MonitoringServer;
 use jaco_proto::v1::networks_server::NetworksServer;
@@ -27,6 +28,7 @@ use jaco_proto::v1::sandboxes_server::SandboxesServer;
 use jaco_proto::v1::scheduler_server::SchedulerServer;
 use jaco_proto::v1::secrets_server::SecretsServer;
 use jaco_proto::v1::settings_server::SettingsServer;
+use jaco_proto::v1::sso_server::SsoServer;
 use jaco_proto::v1::tokens_server::TokensServer;
 use jaco_proto::v1::upgrades_server::UpgradesServer;
 use jaco_proto::v1::volumes_server::VolumesServer;
@@ -130,6 +132,8 @@ pub(crate) fn services(api: &Api) -> Routes {
         .add_service(MonitoringServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(AlertsServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(FailoverServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(GitServer::new(api.clone()).max_decoding_message_size(max_bytes))
+        .add_service(SsoServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(SandboxesServer::new(api.clone()).max_decoding_message_size(max_bytes))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(max_bytes))

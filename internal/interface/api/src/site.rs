@@ -4,6 +4,7 @@
 //! directly.
 
 mod gate;
+mod sso;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -16,7 +17,7 @@ use http_body_util::Full;
 use jaco_identity::{LoginCode, RemoteIdentity, TokenHash};
 use jaco_proto::DASHBOARD_PREFIX;
 use jaco_state::View;
-use jaco_types::{CLUSTER_KEY, DashboardLogin, DashboardSite, ErrorCode, UserError};
+use jaco_types::{CLUSTER_KEY, DashboardLogin, DashboardSite, ErrorCode, SsoProvider, UserError};
 use jaco_web::login::{self, HasSession};
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -27,7 +28,7 @@ use crate::caller::LoginCookie;
 use crate::connections::tls_listener::TlsClient;
 use crate::dashboard::Dashboard;
 use crate::{Api, logins, serve};
-use gate::{COOKIE, RequestKind};
+use gate::{RequestKind, with_cookie};
 
 /// The dashboard as served through the ingress. Cheap to clone.
 #[derive(Clone)]
@@ -70,14 +71,38 @@ impl Site {
         let result = match gate::classify(&head, serves_api) {
             Ok(RequestKind::HttpApi) => Ok(self.forward(Request::from_parts(head, body), client).await),
             Ok(RequestKind::Page(cookie)) => self.serve_page(head, body, client, cookie).await,
-            Ok(RequestKind::LoginPage) => Ok(login::page(StatusCode::OK, None)),
+            Ok(RequestKind::LoginPage) => Ok(self.login_page().blank(StatusCode::OK, None)),
             Ok(RequestKind::LogIn) => {
-                Ok(self.log_in(&body, client).await.unwrap_or_else(|error| login::error_page(&error)))
+                Ok(self.log_in(&body, client).await.unwrap_or_else(|error| self.login_page().with_error(&error)))
             }
             Ok(RequestKind::LogOut(cookie)) => self.log_out(cookie, client).await,
+            Ok(RequestKind::SsoLogin(provider)) => {
+                Ok(sso::begin(&view, &provider).unwrap_or_else(|error| self.login_page().with_error(&error)))
+            }
+            Ok(RequestKind::SsoCallback(provider)) => {
+                let completed = Box::pin(sso::complete(&self.api, provider, &head, client)).await;
+                Ok(completed.unwrap_or_else(|error| self.login_page().with_error(&error)))
+            }
+            Ok(RequestKind::Webhook(name)) => {
+                Ok(jaco_web::webhook_response(self.webhook(name, &head, &body, client).await))
+            }
             Err(error) => Err(error),
         };
         result.unwrap_or_else(|error| jaco_web::error_response(&path, &error))
+    }
+
+    fn login_page(&self) -> login::Page {
+        let view = self.api.parts().store.view();
+        let for_people = view.list::<SsoProvider>().filter(|provider| provider.client.is_some());
+        let link =
+            |provider: &SsoProvider| (provider.name.clone(), format!("{}{}", jaco_sso::LOGIN_PATH, provider.name));
+        login::Page { providers: for_people.map(link).collect() }
+    }
+
+    async fn webhook(&self, name: String, head: &Parts, body: &[u8], client: IpAddr) -> Result<(), UserError> {
+        self.api.call_limits().anonymous.count_call(client, tokio::time::Instant::now())?;
+        self.api.parts().git()?.check_webhook(&self.api.view()?, &name, &head.headers, body)?;
+        self.api.call_leader(jaco_proto::v1::PollGitRequest { name }).await.map(drop)
     }
 
     async fn forward(&self, mut request: Request<Bytes>, client: IpAddr) -> Response<Body> {
@@ -95,7 +120,9 @@ impl Site {
         client: IpAddr,
         cookie: Option<TokenHash>,
     ) -> Result<Response<Body>, UserError> {
-        let Some(cookie) = cookie else { return Ok(login::page(StatusCode::UNAUTHORIZED, Some(&head.uri))) };
+        let Some(cookie) = cookie else {
+            return Ok(self.login_page().blank(StatusCode::UNAUTHORIZED, Some(&head.uri)));
+        };
         let address = head.uri.path_and_query().map_or("/", |address| address.as_str());
         let mut request = Request::builder().method(head.method).uri(format!("{DASHBOARD_PREFIX}{address}"));
         if let Some(accepted) = head.headers.get(header::ACCEPT) {
@@ -110,7 +137,9 @@ impl Site {
         }
         let reply = self.forward(request, client).await;
         if reply.status() == StatusCode::UNAUTHORIZED {
-            return Ok(login::error_page(&UserError::new(ErrorCode::TokenInvalid, "your session has ended")));
+            return Ok(self
+                .login_page()
+                .with_error(&UserError::new(ErrorCode::TokenInvalid, "your session has ended")));
         }
         Ok(reply)
     }
@@ -139,10 +168,4 @@ impl Site {
 
 fn client_at(address: IpAddr) -> TlsClient {
     TlsClient { identity: Arc::new(RemoteIdentity::None), address, usage: None }
-}
-
-fn with_cookie(mut reply: Response<Body>, value: &str, seconds: u64) -> Response<Body> {
-    let cookie = format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict");
-    reply.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
-    reply
 }

@@ -33,6 +33,7 @@ mod exec_permissions;
 mod fake_daemon;
 mod host_access;
 mod http_api;
+mod image_updates;
 mod limits;
 mod logs;
 mod monitoring;
@@ -96,6 +97,8 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         backups: None,
         alerts: None,
         failover: None,
+        git: None,
+        sso: None,
         sandboxes: Some(sandboxes::without_containers(store)),
     }
 }

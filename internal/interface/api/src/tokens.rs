@@ -107,12 +107,13 @@ impl Api {
     }
 }
 
-fn token_to_wire(token: &Token) -> v1::OperatorToken {
+pub(crate) fn token_to_wire(token: &Token) -> v1::OperatorToken {
     v1::OperatorToken {
         identity: token.identity.to_string(),
         role: v1::Role::from(token.role).into(),
         issued_at_ms: token.issued_at_ms,
         revoked_at_ms: token.revoked_at_ms,
+        expires_at_ms: token.expires_at_ms,
         allows_privileged: token.allows_privileged,
         deployments: token.deployments.entries(),
     }
@@ -151,6 +152,7 @@ impl Tokens for Api {
                 role: v1::Role::from(caller.role).into(),
                 issued_at_ms: self.view()?.get::<Token>(&caller.name).map_or(0, |token| token.issued_at_ms),
                 revoked_at_ms: None,
+                expires_at_ms: self.view()?.get::<Token>(&caller.name).and_then(|token| token.expires_at_ms),
                 allows_privileged: caller.allows_privileged,
                 deployments: caller.deployments.entries(),
             })
@@ -187,8 +189,9 @@ impl Tokens for Api {
     async fn list(&self, request: Request<v1::ListTokensRequest>) -> RpcResult<v1::ListTokensResponse> {
         identity(&request)?;
         respond(async {
-            let tokens = self.view()?.list::<Token>().map(token_to_wire).collect();
-            Ok(v1::ListTokensResponse { tokens })
+            let view = self.view()?;
+            let tokens = view.list::<Token>().filter(|token| !token.has_expired(self.now_ms()));
+            Ok(v1::ListTokensResponse { tokens: tokens.map(token_to_wire).collect() })
         })
         .await
     }

@@ -145,6 +145,7 @@ pub(crate) struct ServiceWithOverrides {
     keep_client_address: Option<bool>,
     reschedule: jaco_types::Reschedule,
     on_secret_change: jaco_types::OnSecretChange,
+    auto_update: Option<jaco_types::Schedule>,
     /// Where the replica count and placement are defined.
     position: FieldPosition,
 }
@@ -163,6 +164,7 @@ impl ServiceWithOverrides {
             keep_client_address: None,
             reschedule: jaco_types::Reschedule::Auto,
             on_secret_change: Default::default(),
+            auto_update: None,
             position,
         }
     }
@@ -196,6 +198,7 @@ impl ServiceWithOverrides {
             templates: None,
             deploy_labels: self.draft.deploy_labels.into_iter().map(|(name, value)| (name, value.into())).collect(),
             on_secret_change: self.on_secret_change,
+            auto_update: self.auto_update,
             pull_policy: self.draft.pull_policy,
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
@@ -277,6 +280,7 @@ impl<'a> Sections<'a> {
             service.exclusive = overrides.exclusive;
             service.reschedule = overrides.reschedule;
             service.on_secret_change = overrides.on_secret_change.clone();
+            service.auto_update = overrides.auto_update.clone();
             service.draft.container.hooks.pre_backup.extend(overrides.pre_backup.clone());
             service.draft.container.probe = overrides.probe.clone().map(Box::new);
             if let Some(placement) = &overrides.placement {

@@ -85,6 +85,12 @@ pub fn error_response(path: &str, error: &UserError) -> Response<Body> {
     responses::error_response(error, responses::HTML, layout::error_page(None, error).0)
 }
 
+/// Returns the response to a webhook, which the Git host shows in its list of deliveries.
+pub fn webhook_response(result: Result<(), UserError>) -> Response<Body> {
+    let accepted = || responses::with_security_headers(http::StatusCode::ACCEPTED, "text/plain", Body::empty());
+    result.map_or_else(|error| http_api::error_response(&error), |()| accepted())
+}
+
 fn render_page(
     context: RequestContext,
     path: &str,

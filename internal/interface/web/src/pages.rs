@@ -6,6 +6,7 @@ mod backups;
 mod charts;
 pub(crate) mod confirmation;
 mod deployment;
+mod git;
 mod images;
 pub(crate) mod logs;
 mod nodes;
@@ -34,6 +35,10 @@ pub(crate) enum Page {
         deployment: String,
         number: u64,
     },
+    GitRun {
+        deployment: String,
+        number: u64,
+    },
     Logs(logs::Search),
     Charts(charts::Selection),
     Nodes,
@@ -55,6 +60,9 @@ impl Page {
             ["deployments", name, "revisions", revision] => {
                 Page::Revision { deployment: (*name).to_owned(), number: number("the revision", revision)? }
             }
+            ["deployments", name, "runs", run] => {
+                Page::GitRun { deployment: (*name).to_owned(), number: number("the run", run)? }
+            }
             ["logs"] => Page::Logs(logs::Search::of(query)),
             ["charts"] => Page::Charts(charts::Selection::of(query)),
             ["nodes"] => Page::Nodes,
@@ -74,6 +82,7 @@ impl Page {
             Page::Overview => ("Overview".to_owned(), "/"),
             Page::Deployment(name) => (name.clone(), "/"),
             Page::Revision { deployment, number } => (format!("Revision {number} of {deployment}"), "/"),
+            Page::GitRun { deployment, number } => (format!("Run {number} of {deployment}"), "/"),
             Page::Logs(_) => ("Logs".to_owned(), "/logs"),
             Page::Charts(_) => ("Charts".to_owned(), "/charts"),
             Page::Nodes => ("Nodes".to_owned(), "/nodes"),
@@ -100,7 +109,7 @@ impl Page {
             Page::Overview | Page::Nodes | Page::Routes | Page::Backups => Some(v1::StatusRequest::default()),
             Page::Deployment(name) => Some(v1::StatusRequest { deployment: name.clone(), service: String::new() }),
             Page::Revision { .. } | Page::Logs(_) | Page::Charts(_) | Page::Images => None,
-            Page::Sandboxes | Page::Alerts | Page::Audit(_) | Page::Confirmation(_) => None,
+            Page::GitRun { .. } | Page::Sandboxes | Page::Alerts | Page::Audit(_) | Page::Confirmation(_) => None,
         }
     }
 
@@ -111,7 +120,7 @@ impl Page {
             Page::Charts(_) => Duration::from_secs(10),
             Page::Revision { .. } | Page::Logs(_) | Page::Images | Page::Confirmation(_) => Duration::from_secs(60),
             Page::Overview | Page::Deployment(_) | Page::Nodes | Page::Routes | Page::Backups => Duration::ZERO,
-            Page::Sandboxes | Page::Alerts | Page::Audit(_) => Duration::ZERO,
+            Page::GitRun { .. } | Page::Sandboxes | Page::Alerts | Page::Audit(_) => Duration::ZERO,
         }
     }
 
@@ -132,6 +141,7 @@ impl Page {
             Page::Overview => overview::load(context, status).await,
             Page::Deployment(name) => deployment::load(context, name, status).await,
             Page::Revision { deployment, number } => revisions::load(context, deployment, *number).await,
+            Page::GitRun { deployment, number } => git::load(context, deployment, *number).await,
             Page::Logs(search) => search.load(context).await,
             Page::Charts(selection) => charts::load(context, selection).await,
             Page::Nodes => Ok(nodes::render(user, status)),

@@ -41,6 +41,10 @@ pub(crate) fn revision(name: &str, number: u64) -> String {
     format!("{}/revisions/{number}", deployment(name))
 }
 
+pub(crate) fn git_run(name: &str, number: u64) -> String {
+    format!("{}/runs/{number}", deployment(name))
+}
+
 pub(crate) fn logs(deployment: &str, service: &str) -> String {
     link("/logs", &[("deployment", deployment), ("service", service)])
 }

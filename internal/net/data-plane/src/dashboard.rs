@@ -24,7 +24,7 @@ use tokio::sync::mpsc::Sender;
 /// How long a request waits for a daemon that is down or hung, and for the daemon's response head.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The ingress enforces a lower limit.
-const MAX_BODY_BYTES: usize = 64 * 1024;
+const MAX_BODY_BYTES: usize = 512 * 1024;
 
 /// The daemon's end of a connection that carries one dashboard request.
 #[derive(Debug)]

@@ -27,6 +27,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::MemoryKill
         | Kind::RouteErrors
         | Kind::FloatingIp
+        | Kind::GitCommit
         | Kind::RebootFailed => 30,
         // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired
@@ -37,7 +38,7 @@ pub(crate) fn pending_period(kind: Kind) -> Duration {
         | Kind::VolumeDegraded => 60,
         // JACO retries the failed operation in these cases, so allow time for a retry to succeed.
         Kind::SandboxTemplate | Kind::DnsRecords => 120,
-        Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
+        Kind::Certificate | Kind::LogExport | Kind::AlertTarget | Kind::GitSource => 600,
         // Updates are routine, so only a reboot that has been forgotten deserves an alert.
         Kind::RebootRequired => 7 * 24 * 3600,
     })
@@ -72,6 +73,8 @@ pub(crate) fn resolve_delay(kind: Option<Kind>) -> Duration {
             | Kind::RebootFailed
             | Kind::RebootRequired
             | Kind::DnsRecords
+            | Kind::GitCommit
+            | Kind::GitSource
             | Kind::FloatingIp
             | Kind::AlertTarget,
         )

@@ -18,6 +18,7 @@ mod deployments;
 mod detector;
 mod disks;
 mod failover;
+mod git;
 mod node_health;
 mod nodes;
 mod problem;
@@ -74,6 +75,7 @@ pub fn find(view: &View, inputs: &DetectionInputs, selection: Selection<'_>) -> 
         let found = deployments::find(view, inputs, deployment, problems.get(..node_problem_count).unwrap_or_default());
         problems.extend(found);
     }
+    problems.extend(git::find(view));
     problems.extend(volumes::find(view));
     problems.extend(replication::find(view, inputs));
     problems.extend(sandboxes::find(view, inputs));

@@ -46,6 +46,10 @@ kinds! {
     VolumeDegraded = "volume_degraded",
     /// A deployment update was aborted, or is paused after a failure.
     RolloutFailed = "rollout_failed",
+    /// The latest commit of a followed branch was not applied.
+    GitCommit = "git_commit",
+    /// A followed branch cannot be read.
+    GitSource = "git_source",
     /// A job's last run failed.
     JobFailed = "job_failed",
     /// The kernel recently OOM-killed a process of a service.

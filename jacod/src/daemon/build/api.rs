@@ -32,6 +32,8 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
         backups: cluster.map(|cluster| cluster.backups.clone()),
         alerts: cluster.map(|cluster| cluster.alerts.clone()),
         failover: cluster.map(|cluster| cluster.failover.clone()),
+        git: cluster.map(|cluster| Arc::clone(&cluster.git)),
+        sso: cluster.map(|cluster| Arc::clone(&cluster.sso)),
         sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
         // The blob and image stores always exist, but the API exposes them only in a cluster.
         blobs: cluster.is_some().then(|| Arc::clone(&data.blobs)),

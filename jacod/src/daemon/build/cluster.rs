@@ -66,8 +66,21 @@ pub(super) fn build(
         host: Arc::new(host),
         hooks: jaco_defaults::HOOKS_DIRECTORY.into(),
     });
+    let git = Arc::new(jaco_git::GitSources::new(jaco_git::Parts {
+        store: Arc::clone(&base.store),
+        encryption: encryption.clone(),
+        clock: Arc::clone(&base.clock),
+        directory: base.config.data_dir.join("git"),
+        applier: Arc::new(crate::delivery::applier(&base.config)),
+    }));
+    let sso = Arc::new(jaco_sso::Sso::new(jaco_sso::Parts {
+        store: Arc::clone(&base.store),
+        encryption: encryption.clone(),
+        clock: Arc::clone(&base.clock),
+        proxies: base.proxies.clone(),
+    }));
     let backups = backups(node, encryption)?;
-    Ok(ClusterParts { trust, node_client, enrollment, sandboxes, alerts, failover, backups })
+    Ok(ClusterParts { trust, node_client, enrollment, sandboxes, alerts, failover, git, sso, backups })
 }
 
 fn backups(node: &NodeParts, encryption: Encryption) -> io::Result<Backups> {

@@ -14,6 +14,7 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     let Some(cluster) = &parts.cluster else { return };
     let Parts { base, frontend, .. } = parts;
     spawn_api_tls(parts, cluster, api);
+    crate::delivery::spawn(&base.supervisor, &cluster.git, api);
     dashboard_site::spawn(&base.supervisor, api, &frontend.dashboard_requests);
     sandboxes::spawn_gateway(&base.supervisor, &cluster.sandboxes, api, &frontend.gateway);
 }

@@ -85,6 +85,7 @@ pub(super) struct Request {
     /// The request's index on its server, starting at 0.
     pub(super) number: usize,
     pub(super) time: Instant,
+    pub(super) is_head: bool,
     /// Path and query.
     pub(super) target: String,
     headers: HashMap<String, String>,
@@ -262,7 +263,13 @@ impl Shared {
         }
         let reply = {
             let mut requests = self.requests.lock().unwrap();
-            let request = Request { number: requests.len(), time: Instant::now(), target, headers };
+            let request = Request {
+                number: requests.len(),
+                time: Instant::now(),
+                is_head: first.starts_with("HEAD "),
+                target,
+                headers,
+            };
             requests.push(request.clone());
             (self.script)(&request)
         };

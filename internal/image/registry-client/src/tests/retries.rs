@@ -119,3 +119,22 @@ async fn a_slow_registry_is_waited_for_as_long_as_it_sends() {
     assert_eq!(fixture.blob(&registry.upstream()).await.unwrap(), "abc");
     assert_eq!(registry.requests().len(), 1);
 }
+
+#[tokio::test]
+async fn a_tag_is_checked_without_a_pull_and_not_while_the_registry_limits_requests() {
+    let fixture = Fixture::new();
+    let registry = Server::plain(|request| match request.number {
+        0 => Reply::new(200, "").header("docker-content-digest", super::mock::DIGEST),
+        1 => Reply::new(200, "").header("docker-content-digest", "<b>"),
+        _ => Reply::new(429, "").header("retry-after", "600"),
+    })
+    .await;
+    let check = async || fixture.client.digest(&registry.upstream(), "1.2").await;
+    assert_eq!(check().await.unwrap().as_deref(), Some(super::mock::DIGEST));
+    assert_eq!(check().await.unwrap(), None);
+    for _ in 0..2 {
+        assert!(matches!(check().await, Err(RegistryError::RateLimited { .. })));
+    }
+    let requests = registry.requests();
+    assert!(requests.len() == 3 && requests.iter().all(|request| request.is_head && request.target.ends_with("/1.2")));
+}

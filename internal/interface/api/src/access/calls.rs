@@ -106,6 +106,12 @@ pub(crate) const CALLS: &[(&str, Rule, Scoping)] = &[
     ("/jaco.v1.Failover/MoveFloatingIp", Rule::Administer, Scoping::Rejected),
     ("/jaco.v1.Failover/RemoveDnsName", Rule::Administer, Scoping::Rejected),
     ("/jaco.v1.Failover/RemoveFloatingIp", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Git/Add", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Git/GetRuns", Rule::WithLeader, Scoping::Named),
+    ("/jaco.v1.Git/List", Rule::Read, Scoping::Filtered),
+    ("/jaco.v1.Git/Remove", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Git/Set", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Git/Sync", Rule::Deploy, Scoping::Named),
     ("/jaco.v1.Images/Export", Rule::Administer, Scoping::Rejected),
     ("/jaco.v1.Images/List", Rule::Read, Scoping::Filtered),
     ("/jaco.v1.Images/Prune", Rule::Administer, Scoping::Rejected),
@@ -117,6 +123,7 @@ pub(crate) const CALLS: &[(&str, Rule, Scoping)] = &[
     ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/BuiltImage", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/CommandVolume", Rule::Nobody, Scoping::Rejected),
+    ("/jaco.v1.Internal/CompleteLogin", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ComposeVolumes", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/CopyLogs", Rule::Nobody, Scoping::Rejected),
@@ -132,10 +139,12 @@ pub(crate) const CALLS: &[(&str, Rule, Scoping)] = &[
     ("/jaco.v1.Internal/OfferSandbox", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/Peer", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PeerStream", Rule::Nobody, Scoping::Rejected),
+    ("/jaco.v1.Internal/PollGit", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ProbeReplication", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PruneImages", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/PurgeLogs", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ReadBlob", Rule::Nobody, Scoping::Rejected),
+    ("/jaco.v1.Internal/ReadGitLog", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ReadHistory", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ReadImageBlob", Rule::Nobody, Scoping::Rejected),
     ("/jaco.v1.Internal/ReadVitals", Rule::Nobody, Scoping::Rejected),
@@ -185,6 +194,13 @@ pub(crate) const CALLS: &[(&str, Rule, Scoping)] = &[
     ("/jaco.v1.Secrets/Set", Rule::Deploy, Scoping::Rejected),
     ("/jaco.v1.Settings/Get", Rule::Read, Scoping::Rejected),
     ("/jaco.v1.Settings/Set", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Sso/Add", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Sso/Allow", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Sso/BeginLogin", Rule::Anyone, Scoping::Open),
+    ("/jaco.v1.Sso/Disallow", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Sso/List", Rule::Administer, Scoping::Rejected),
+    ("/jaco.v1.Sso/LogIn", Rule::Anyone, Scoping::Open),
+    ("/jaco.v1.Sso/Remove", Rule::Administer, Scoping::Rejected),
     ("/jaco.v1.Tokens/EndLogins", Rule::WithLeader, Scoping::Open),
     ("/jaco.v1.Tokens/GetOwn", Rule::ReadOwn, Scoping::Open),
     ("/jaco.v1.Tokens/Issue", Rule::Administer, Scoping::Rejected),
@@ -235,12 +251,14 @@ pub(crate) enum Requirement {
 pub(crate) fn requirement(path: &str, rule: Rule) -> Requirement {
     match path {
         "/jaco.v1.Cluster/Join"
+        | "/jaco.v1.Sso/LogIn"
         | "/jaco.v1.Tokens/EndLogins"
         | "/jaco.v1.Tokens/IssueLink"
         | "/jaco.v1.Upgrades/Begin"
         | "/jaco.v1.Upgrades/Finish" => Requirement::Quorum,
         "/jaco.v1.Cluster/Status"
         | "/jaco.v1.Tokens/List"
+        | "/jaco.v1.Sso/List"
         | "/jaco.v1.Networks/CheckMesh"
         | "/jaco.v1.Networks/ExplainConnection" => Requirement::View,
         "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel" | "/jaco.v1.Node/Status" => Requirement::Nothing,

@@ -22,7 +22,7 @@ pub(super) fn identify(
     match credentials {
         Credentials::Socket => Ok(Caller::Operator(socket_identity())),
         Credentials::Login(cookie) => by_login(view, cookie, now_ms),
-        Credentials::Bearer(hash) => by_token(view, tokens, hash),
+        Credentials::Bearer(hash) => by_token(view, tokens, hash, now_ms),
         Credentials::Certificate(certificate) => by_certificate(view, certificate, now_ms),
         Credentials::Nothing => Ok(Caller::Anonymous),
     }
@@ -43,20 +43,21 @@ pub(crate) fn socket_identity() -> Identity {
 fn by_login(view: &View, cookie: &TokenHash, now_ms: u64) -> Result<Caller, UserError> {
     let login = logins::find(view, cookie, now_ms)?;
     match logins::token_of(view, login)? {
-        Some(token) => operator_of(token),
+        Some(token) => check_expiry(token, now_ms).and_then(|()| operator_of(token)),
         // The login link was issued on the control socket, but the browser is remote, so the limits and checks for
         // network callers apply.
         None => Ok(Caller::Operator(Identity { local: false, ..socket_identity() })),
     }
 }
 
-fn by_token(view: &View, tokens: &TokenIndex, hash: &TokenHash) -> Result<Caller, UserError> {
+fn by_token(view: &View, tokens: &TokenIndex, hash: &TokenHash, now_ms: u64) -> Result<Caller, UserError> {
     if view.cluster().is_none() {
         return Err(uninitialized());
     }
     let token = tokens
         .find(view, hash)
         .ok_or_else(|| UserError::new(ErrorCode::TokenInvalid, "the operator token is not valid for this cluster"))?;
+    check_expiry(token, now_ms)?;
     operator_of(token)
 }
 
@@ -90,6 +91,14 @@ fn operator_with_key(view: &View, identity: &OperatorName, public_key: &str) -> 
         return Err(revoked("client certificate", identity));
     }
     operator_of(token)
+}
+
+fn check_expiry(token: &Token, now_ms: u64) -> Result<(), UserError> {
+    if !token.has_expired(now_ms) {
+        return Ok(());
+    }
+    let text = format!("the token for {} has expired; run `jaco login` again", token.identity);
+    Err(UserError::new(ErrorCode::TokenInvalid, text).with("identity", &token.identity))
 }
 
 fn operator_of(token: &Token) -> Result<Caller, UserError> {

@@ -68,6 +68,7 @@ mod tests {
             allows_privileged: false,
             deployments: Default::default(),
             issued_at_ms: 1,
+            expires_at_ms: None,
             revoked_at_ms,
             certificate_keys: Default::default(),
         }

@@ -123,6 +123,7 @@ async fn a_caller_whose_name_was_reissued_cannot_log_in() {
         deployments: Default::default(),
         issued_at_ms: 1,
         revoked_at_ms: None,
+        expires_at_ms: None,
         certificate_keys: Default::default(),
     };
     store.write(|transaction| _ = transaction.put(new)).unwrap();

@@ -214,6 +214,18 @@ impl Internal for InternalApi {
         self.reply(request).await
     }
 
+    async fn poll_git(&self, request: Request<v1::PollGitRequest>) -> RpcResult<v1::PollGitResponse> {
+        self.reply(request).await
+    }
+
+    async fn read_git_log(&self, request: Request<v1::LiveGitLogRequest>) -> RpcResult<v1::LiveGitLog> {
+        self.reply(request).await
+    }
+
+    async fn complete_login(&self, request: Request<v1::CompleteLoginRequest>) -> RpcResult<v1::SsoLogin> {
+        self.reply(request).await
+    }
+
     async fn probe_replication(
         &self,
         request: Request<v1::ProbeReplicationRequest>,

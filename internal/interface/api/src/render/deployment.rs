@@ -250,24 +250,13 @@ pub(crate) fn history(view: &View, record: &Deployment) -> Vec<v1::Revision> {
                 identity: revision.identity.clone(),
                 kind: revision.kind.as_str().to_owned(),
                 active,
-                result: result(record, revision.revision).to_owned(),
+                result: record.result_of(revision.revision).to_owned(),
+                git_run: jaco_git::run_of_revision(view, &record.name, revision.revision),
             }
         })
         .collect();
     revisions.sort_by_key(|revision| std::cmp::Reverse(revision.revision));
     revisions
-}
-
-fn result(deployment: &Deployment, revision: u64) -> &'static str {
-    if revision == deployment.active_revision {
-        deployment.status.as_str()
-    } else if deployment.outcomes.aborted.contains(&revision) {
-        "aborted"
-    } else if deployment.outcomes.ran.contains(&revision) {
-        "ran"
-    } else {
-        "superseded"
-    }
 }
 
 #[cfg(test)]

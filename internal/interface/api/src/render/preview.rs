@@ -13,6 +13,7 @@ pub(crate) fn preview(view: &View, spec: &DeploymentSpec, now_ms: u64) -> Option
         original: marker.original.to_string(),
         expires_at_ms: view.preview(&spec.name).map_or(now_ms + marker.ttl_ms, |preview| preview.expires_at_ms),
         urls: spec.routes.iter().map(url).collect(),
+        branch: view.branch_of_preview(&spec.name).unwrap_or_default().to_owned(),
         is_asleep: view.is_asleep(&spec.name),
     })
 }

@@ -5,10 +5,12 @@
 //! HTTP API accepts only a token, so that neither credential grants access to the other.
 
 use http::request::Parts;
-use http::{Method, header};
+use http::{HeaderValue, Method, Response, header};
+use jaco_git::GitSources;
 use jaco_identity::{OperatorToken, TokenHash};
 use jaco_types::{ErrorCode, UserError};
 use jaco_web::HTTP_API_PREFIX;
+use tonic::body::Body;
 
 /// With the `__Host-` prefix, a browser accepts the cookie only over HTTPS, and only from this host.
 pub(super) const COOKIE: &str = "__Host-jaco";
@@ -21,6 +23,12 @@ pub(super) enum RequestKind {
     LoginPage,
     LogIn,
     LogOut(Option<TokenHash>),
+    /// The start of a login through this identity provider.
+    SsoLogin(String),
+    /// The browser's return from this identity provider.
+    SsoCallback(String),
+    /// A webhook for this Git source.
+    Webhook(String),
 }
 
 pub(super) fn classify(request: &Parts, serves_api: bool) -> Result<RequestKind, UserError> {
@@ -30,8 +38,16 @@ pub(super) fn classify(request: &Parts, serves_api: bool) -> Result<RequestKind,
                     dashboard_api=true`";
         return if serves_api { Ok(RequestKind::HttpApi) } else { Err(UserError::new(ErrorCode::RouteNotFound, text)) };
     }
+    // A webhook has no origin. Its signature authenticates it.
+    if let Some(name) = GitSources::webhook_name(path) {
+        return Ok(RequestKind::Webhook(name.to_owned()));
+    }
     if !jaco_client::is_same_origin(request, "https://") {
         return Err(UserError::new(ErrorCode::PermissionDenied, "the request did not originate from a dashboard page"));
+    }
+    if let Some(rest) = path.strip_prefix(jaco_sso::LOGIN_PATH) {
+        let callback = rest.strip_suffix("/callback").map(|provider| RequestKind::SsoCallback(provider.to_owned()));
+        return Ok(callback.unwrap_or_else(|| RequestKind::SsoLogin(rest.to_owned())));
     }
     Ok(match (request.method == Method::POST, path) {
         (false, "/login") => RequestKind::LoginPage,
@@ -42,11 +58,28 @@ pub(super) fn classify(request: &Parts, serves_api: bool) -> Result<RequestKind,
 }
 
 fn cookie_of(request: &Parts) -> Option<TokenHash> {
+    Some(secret_cookie(request, COOKIE)?.hash())
+}
+
+pub(super) fn secret_cookie(request: &Parts, name: &str) -> Option<OperatorToken> {
     // HTTP/2 may send each cookie in its own field. Cookies from other applications may contain arbitrary bytes.
     let fields = request.headers.get_all(header::COOKIE).into_iter();
     let mut cookies = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
-    let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE.as_bytes())?.strip_prefix(b"="))?;
-    Some(OperatorToken::parse(str::from_utf8(value).ok()?).ok()?.hash())
+    let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    OperatorToken::parse(str::from_utf8(value).ok()?).ok()
+}
+
+/// Sets the session cookie.
+pub(super) fn with_cookie(reply: Response<Body>, value: &str, seconds: u64) -> Response<Body> {
+    set_cookie(reply, &format!("{COOKIE}={value}"), seconds, "Strict")
+}
+
+pub(super) fn set_cookie(mut reply: Response<Body>, pair: &str, seconds: u64, same_site: &str) -> Response<Body> {
+    let cookie = format!("{pair}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite={same_site}");
+    if let Ok(cookie) = HeaderValue::try_from(cookie) {
+        reply.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+    reply
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ fn cluster() -> (TestStore, BTreeMap<Role, OperatorToken>) {
                     deployments: Default::default(),
                     issued_at_ms: 1,
                     revoked_at_ms: None,
+                    expires_at_ms: None,
                     certificate_keys: [key(KEY)].into(),
                 });
                 tokens.insert(*role, token);

@@ -147,3 +147,48 @@ async fn guessing_codes_is_limited() {
     assert_eq!(browser.log_in("0000-0000-0000-0000").await, StatusCode::TOO_MANY_REQUESTS);
     server.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_temporary_token_and_its_browser_session_end_when_it_expires() {
+    let server = TlsServer::cluster().await;
+    let name = "sso:corp:ada@example.org:1a2b3c4d";
+    let client = server.client(&server.operator(name, Role::Viewer)).await;
+    let expire_at = |expires_at_ms| {
+        let token =
+            jaco_types::Token { expires_at_ms, ..server.store.view().get::<jaco_types::Token>(name).unwrap().clone() };
+        server.store.write(|transaction| _ = transaction.put(token)).unwrap();
+    };
+    expire_at(Some(u64::MAX));
+    let browser = Browser::of(&enable_site(&server, false), &client).await;
+    assert!(browser.get("/").await.1.contains(name));
+    expire_at(Some(1));
+    assert_eq!(browser.get("/").await.0, 401);
+    let error = client.own_token(v1::GetOwnTokenRequest {}, Deadline::none()).await.unwrap_err();
+    assert!(error.code == ErrorCode::TokenInvalid && error.message.contains("jaco login"), "{error}");
+    let admin = server.client(&server.operator("root", Role::Admin)).await;
+    let chosen = v1::IssueTokenRequest { identity: name.into(), token_hash: "a".repeat(64), ..Default::default() };
+    assert_eq!(admin.token_issue(chosen, Deadline::none()).await.unwrap_err().code, ErrorCode::ReservedIdentity);
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn commits_are_shown_as_text_and_an_unsigned_webhook_is_rejected() {
+    let server = TlsServer::cluster().await;
+    let guest = server.client(&server.operator("guest", Role::Viewer)).await;
+    let browser = Browser::of(&enable_site(&server, false), &guest).await;
+    let shop =
+        jaco_testkit::deployed(jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("a:1", 1))]));
+    let run = jaco_types::GitRun { branch: "<i>".into(), ..jaco_testkit::git_run("shop", "<script>x") };
+    server
+        .store
+        .write(|transaction| shop.put_into(transaction.put(jaco_testkit::git_source("shop")).put(run)))
+        .unwrap();
+    for path in ["/deployments/shop", "/deployments/shop/runs/1"] {
+        let (status, page) = browser.get(path).await;
+        assert!(status == 200 && page.contains("c0ffee12</a> &lt;script&gt;x") && !page.contains("<i>"), "{page}");
+    }
+    let listed = guest.git_list(v1::ListRequest {}, Deadline::none()).await.unwrap().sources.remove(0);
+    assert_eq!((&*listed.webhook_url, &*listed.webhook_secret), ("https://jaco.test/hooks/git/shop", ""));
+    assert_eq!(browser.send(Request::post("/hooks/git/blog"), "{}").await.status(), StatusCode::FORBIDDEN);
+    server.shutdown().await;
+}

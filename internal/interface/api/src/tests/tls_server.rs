@@ -115,6 +115,17 @@ impl TlsServer {
         let blobs =
             jaco_project_store::Blobs::new(disk, 1 << 30, NodeId(1), store.store.clone(), clock.clone(), fake.clone());
         parts.blobs = Some(Arc::new(blobs));
+        parts.git = Some(Arc::new(jaco_git::GitSources::new(jaco_git::Parts {
+            store: store.store.clone(),
+            encryption: encryption.clone(),
+            clock: clock.clone(),
+            directory: dir.path().join("git"),
+            applier: Arc::new(jaco_git::JacoApply {
+                program: "/nonexistent".into(),
+                server: ([127, 0, 0, 1], 1).into(),
+                hostname: parts.hostname.clone(),
+            }),
+        })));
         parts.enrollment = Some(Enrollment::new(store.store.clone(), clock, encryption));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -148,6 +159,7 @@ impl TlsServer {
                     deployments: Default::default(),
                     issued_at_ms: 1,
                     revoked_at_ms: None,
+                    expires_at_ms: None,
                     certificate_keys: Default::default(),
                 });
             })

@@ -93,7 +93,7 @@ fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
     Some(JobEntry { name: name?, command, spec, position: field.position() })
 }
 
-fn schedule(report: &mut Report<'_>, cron: &Field<'_>, zone: Option<&Field<'_>>) -> Option<Schedule> {
+pub(super) fn schedule(report: &mut Report<'_>, cron: &Field<'_>, zone: Option<&Field<'_>>) -> Option<Schedule> {
     let time_zone = zone.and_then(|zone| read::text(report, zone)).unwrap_or_else(|| "UTC".to_owned());
     let schedule = Schedule { cron: read::text(report, cron)?, time_zone };
     if let Err(error) = schedule.next_after(VALIDATION_START_MS) {

@@ -30,6 +30,8 @@ pub struct ServiceOverride {
     pub reschedule: Reschedule,
     /// How containers are updated when a secret changes.
     pub on_secret_change: OnSecretChange,
+    /// When the service is updated if its tag has moved.
+    pub auto_update: Option<jaco_types::Schedule>,
     /// The hook that runs before the service's volumes are backed up, instead of stopping the container.
     pub pre_backup: Option<Hook>,
     /// The health probes that the nodes run.
@@ -53,6 +55,7 @@ static SERVICE: Table = Table {
         key("on_secret_change"),
         key("pre_backup"),
         key("probe"),
+        key("auto_update"),
     ],
 };
 
@@ -85,6 +88,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     let mut on_secret_change = OnSecretChange::default();
     let mut pre_backup = None;
     let mut probe = None;
+    let mut auto_update = None;
     for (key, value) in report.supported_fields(field, &SERVICE) {
         match key {
             "name" => {
@@ -105,6 +109,8 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
                     .filter(|words| !words.is_empty())
                     .map(|command| Hook { command, ..Hook::default() })
             }
+            "auto_update" if value.is_unset() => {}
+            "auto_update" => auto_update = super::jobs::schedule(report, &value, None),
             "probe" if value.is_null() => {}
             "probe" => probe = super::probe::read(report, &value),
             "exclusive" => exclusive = read::boolean(report, &value).unwrap_or_default(),
@@ -136,6 +142,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
         reschedule,
         on_secret_change,
         pre_backup,
+        auto_update,
         probe,
         position: field.position(),
     })

@@ -30,6 +30,7 @@ pub(super) fn complete(
             autoscale_problem(jaco, name, service),
             check_job_dependencies(jaco, service),
             complete_probe(jaco, name, service),
+            auto_update_problem(service),
         ];
         problems.into_iter().flatten().for_each(|problem| report.invalid(&*position, problem));
         let is_start_first =
@@ -49,6 +50,20 @@ pub(super) fn complete(
         }
     }
     report.set_service(None);
+}
+
+fn auto_update_problem(service: &ServiceSpec) -> Option<&'static str> {
+    service.auto_update.as_ref()?;
+    let is_built = service.build.as_ref().is_some_and(|build| !build.is_optional);
+    let is_fixed = service.container.image.contains('@') || service.pull_policy == jaco_types::PullPolicy::Never;
+    first_problem([
+        (
+            service.is_stateful(),
+            "`auto_update` is only for services without data, because a rollback cannot undo what a new image does to \
+             a volume; remove it, or mount the volumes with `:ro`",
+        ),
+        (is_built || is_fixed, "`auto_update` requires an image tag that is pulled from a registry"),
+    ])
 }
 
 fn first_problem<const N: usize>(rules: [(bool, &'static str); N]) -> Option<&'static str> {
@@ -107,7 +122,7 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
         Default::default();
     service.depends_on.remove(&entry.name);
     let placement = if service.placement == Placement::Global { Placement::Spread } else { service.placement };
-    ServiceSpec { placement, restart: RestartMode::No, job: Some(entry.spec.clone()), ..service }
+    ServiceSpec { placement, restart: RestartMode::No, job: Some(entry.spec.clone()), auto_update: None, ..service }
 }
 
 /// Validates dependencies on jobs. The rollout of a changed service always waits for the `pre_deploy` jobs, so

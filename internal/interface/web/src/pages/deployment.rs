@@ -7,7 +7,7 @@ use jaco_types::{RolloutState, RunState, Urgency, UserError};
 use maud::{Markup, html};
 
 use super::replicas::{self, ReplicaCounts};
-use super::{backups, problems, revisions, routes};
+use super::{backups, git, problems, revisions, routes};
 use crate::action::Verb;
 use crate::components::{
     ACTIONS, Row, Tone, empty_value, formatted_message, outputs, pairs, relative_time, section, state, table, text,
@@ -94,7 +94,8 @@ fn render(
         div {
             @if let Some(preview) = &deployment.preview {
                 p.notice {
-                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (relative_time(preview.expires_at_ms, user.now_ms)) "."
+                    "This is a preview of " (preview.original) ". The preview and its data will be deleted "
+                    @if preview.branch.is_empty() { (relative_time(preview.expires_at_ms, user.now_ms)) } @else { "with the branch " (preview.branch) } "."
                     @if preview.is_asleep { " It is asleep and wakes on a request to one of its URLs." }
                 }
             }
@@ -114,6 +115,7 @@ fn render(
         @if !status.jobs.is_empty() { (section("Jobs", &jobs(user, &status.jobs))) }
         @if !active.replicated_volumes.is_empty() { (section("Replicated volumes", &replicated_volumes(&active.replicated_volumes))) }
         @if !active.volumes.is_empty() { (section("Volumes", &backups::volumes(&active.volumes, user.now_ms))) }
+        @if !status.git_runs.is_empty() { (section("Latest commit", &git::runs(&status.git_runs, user.now_ms))) }
         (section("Revisions", &revisions::list(user, history)))
     }
 }

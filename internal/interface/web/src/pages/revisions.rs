@@ -15,7 +15,7 @@ pub(super) fn list(user: &UserContext, history: &v1::HistoryResponse) -> Markup 
         [
             html! { a.name href=(urls::revision(&history.deployment, number)) { "Revision " (number) } },
             result(revision),
-            text(&revision.kind),
+            html! { (revision.kind) @if let Some(run) = &revision.git_run { " " (super::git::commit(run)) } },
             text(&revision.identity),
             relative_time(revision.applied_at_ms, user.now_ms),
             html! { @if !revision.active { (Verb::Rollback { to: number }.on(&history.deployment).button(user)) } },

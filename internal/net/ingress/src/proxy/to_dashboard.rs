@@ -20,8 +20,8 @@ use crate::dashboard::DashboardRequest;
 use crate::listen::Scheme;
 use crate::upstream::body::RequestBody;
 
-/// The daemon enforces a lower limit, and reports it in its error.
-const MAX_BODY_BYTES: usize = 16 * 1024;
+/// Enough for the webhook of a large push. For forms, the daemon enforces a lower limit.
+const MAX_BODY_BYTES: usize = 256 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn response(

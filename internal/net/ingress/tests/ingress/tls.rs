@@ -127,7 +127,7 @@ async fn dashboard_domain_is_served_by_the_daemon_and_only_over_https() {
             (https, "--http1.1 -H 'Host: JACO.b.example.' https://x.b.example", r#"127.0.0.1 "JACO.b.example.""#),
             (https, "https://x.b.example", "x-forwarded-proto: https"),
             (https, "https://jaco.b.example/broken", "curl: ("),
-            (https, "--http1.1 -d $(printf %20000s | tr ' ' x) https://jaco.b.example", " 413 "),
+            (https, "--http1.1 --data-binary @/bin/bash https://jaco.b.example", " 413 "),
             (http, "-H 'X-Forwarded-Proto: https' http://jaco.b.example/a", "location: https://jaco.b.example/a"),
         ] {
             let response = ca.curl(address, arguments).await;

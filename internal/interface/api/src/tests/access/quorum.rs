@@ -36,7 +36,7 @@ fn a_partitioned_node_counts_as_having_no_leader() {
     let authorizer = Authorizer::with_clock(store.store.clone(), fake, store.clock);
     for (path, columns) in table() {
         let by_token = rejection(&authorizer, &over_tls(&path, RemoteIdentity::None, Some(&tokens[&Role::Admin])));
-        let may_be_new = path == "/jaco.v1.Cluster/Join";
+        let may_be_new = ["/jaco.v1.Cluster/Join", "/jaco.v1.Sso/LogIn"].contains(&path.as_str());
         assert_eq!(by_token.is_none(), columns["cut-off"] && !may_be_new, "{path}: {by_token:?}");
         if columns["admin"] && by_token.is_some() {
             assert_eq!(by_token, Some(ErrorCode::QuorumLost), "{path}");
@@ -91,6 +91,10 @@ fn every_call_that_writes_requires_a_quorum() {
         "Failover/MoveFloatingIp",
         "Failover/RemoveDnsName",
         "Failover/RemoveFloatingIp",
+        "Git/Add",
+        "Git/Remove",
+        "Git/Set",
+        "Git/Sync",
         "Images/Export",
         "Images/Prune",
         "Images/Push",
@@ -114,6 +118,11 @@ fn every_call_that_writes_requires_a_quorum() {
         "Secrets/Remove",
         "Secrets/Set",
         "Settings/Set",
+        "Sso/Add",
+        "Sso/Allow",
+        "Sso/Disallow",
+        "Sso/LogIn",
+        "Sso/Remove",
         "Tokens/EndLogins",
         "Tokens/Issue",
         "Tokens/IssueLink",

@@ -70,6 +70,12 @@ Failover/LogoutDns      yes    -      -        yes   -    -        -
 Failover/MoveFloatingIp yes    -      -        yes   -    -        -
 Failover/RemoveDnsName  yes    -      -        yes   -    -        -
 Failover/RemoveFloatingIp yes    -      -        yes   -    -        -
+Git/Add                 yes    -      -        yes   -    -        -
+Git/GetRuns             yes    yes    yes      yes   -    -        -
+Git/List                yes    yes    yes      yes   -    -        yes
+Git/Remove              yes    -      -        yes   -    -        -
+Git/Set                 yes    -      -        yes   -    -        -
+Git/Sync                yes    -      yes      yes   -    -        -
 Images/Export           yes    -      -        yes   -    -        -
 Images/List             yes    yes    yes      yes   -    -        yes
 Images/Prune            yes    -      -        yes   -    -        -
@@ -81,6 +87,7 @@ Internal/Build          -      -      -        -     -    -        -
 Internal/BuilderStatus  -      -      -        -     -    -        -
 Internal/BuiltImage     -      -      -        -     -    -        -
 Internal/CommandVolume  -      -      -        -     -    -        -
+Internal/CompleteLogin  -      -      -        -     -    -        -
 Internal/ComposeVolumes -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/CopyLogs       -      -      -        -     -    -        -
@@ -96,10 +103,12 @@ Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/OfferSandbox   -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
+Internal/PollGit        -      -      -        -     -    -        -
 Internal/ProbeReplication -    -      -        -     -    -        -
 Internal/PruneImages    -      -      -        -     -    -        -
 Internal/PurgeLogs      -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
+Internal/ReadGitLog     -      -      -        -     -    -        -
 Internal/ReadHistory    -      -      -        -     -    -        -
 Internal/ReadImageBlob  -      -      -        -     -    -        -
 Internal/ReadVitals     -      -      -        -     -    -        -
@@ -149,6 +158,13 @@ Secrets/Remove          yes    -      yes      yes   -    -        -
 Secrets/Set             yes    -      yes      yes   -    -        -
 Settings/Get            yes    yes    yes      yes   -    -        yes
 Settings/Set            yes    -      -        yes   -    -        -
+Sso/Add                 yes    -      -        yes   -    -        -
+Sso/Allow               yes    -      -        yes   -    -        -
+Sso/BeginLogin          yes    yes    yes      yes   yes  yes      yes
+Sso/Disallow            yes    -      -        yes   -    -        -
+Sso/List                yes    -      -        yes   -    -        -
+Sso/LogIn               yes    yes    yes      yes   yes  yes      yes
+Sso/Remove              yes    -      -        yes   -    -        -
 Tokens/EndLogins        yes    yes    yes      yes   -    -        -
 Tokens/GetOwn           yes    yes    yes      yes   -    -        yes
 Tokens/Issue            yes    -      -        yes   -    -        -

@@ -116,6 +116,8 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
         "Deploy/Logs" => one(v1::LogsRequest { deployment, ..Default::default() }),
         "Deploy/Rollback" => one(v1::RollbackRequest { deployment, to: Some(1), dry_run: true, request_id: None }),
         "Deploy/Status" | "Deploy/WatchStatus" => one(v1::StatusRequest { deployment, ..Default::default() }),
+        "Git/GetRuns" => one(v1::GetGitRunsRequest { deployment, number: 0 }),
+        "Git/Sync" => one(v1::SyncGitRequest { deployment, request_id: None }),
         "Images/Push" => {
             let start = v1::PushStart { deployment, ..Default::default() };
             one(v1::PushRequest { message: Some(v1::push_request::Message::Start(start)) })
@@ -177,6 +179,7 @@ async fn fixture() -> Fixture {
             let observed = ReplicaObserved { container_id: Some(format!("c-{name}")), ..observed };
             transaction.put(VolumeCopy { is_written: true, ..data });
             transaction.put(sandboxes::stopped_in(name, "it was asked to"));
+            transaction.put(jaco_testkit::git_source(name)).put(jaco_testkit::git_run(name, name));
             transaction.put(desired).put(observed).put(subnet).put(status).put(jaco_types::PushedImage {
                 image: format!("{name}-app"),
                 digest: "sha256:bb".into(),
@@ -239,7 +242,14 @@ async fn no_call_of_the_table_reaches_another_deployment() {
                 assert!(!is_list || of_all.as_ref().is_ok_and(|own| own.contains(kept)), "{path}: {of_all:?}");
             }
             Scoping::Open => {
-                let open = ["Cluster/Join", "Tokens/EndLogins", "Tokens/GetOwn", "Tokens/IssueLink"];
+                let open = [
+                    "Cluster/Join",
+                    "Sso/BeginLogin",
+                    "Sso/LogIn",
+                    "Tokens/EndLogins",
+                    "Tokens/GetOwn",
+                    "Tokens/IssueLink",
+                ];
                 assert!(open.contains(&path.trim_start_matches("/jaco.v1.")), "{path}");
             }
         }
