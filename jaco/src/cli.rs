@@ -16,9 +16,9 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     alert, apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, dns, doctor, events,
-    exec, explain, floating_ip, get, history, image, job, logs, network, node, port_forward, ps, push, registry,
-    restore, rollback, rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version,
-    volume,
+    exec, explain, floating_ip, get, git, history, image, job, login, logs, network, node, port_forward, ps, push,
+    registry, restore, rollback, rollout, sandbox, secret, self_upgrade, services, sso, status, token, top, ui,
+    validate, version, volume,
 };
 use crate::global::Global;
 use crate::name_completion;
@@ -66,6 +66,11 @@ pub enum Command {
     /// Manage operator tokens and client certificates.
     #[command(subcommand)]
     Token(token::Command),
+    /// Manage single sign-on for people and CI jobs.
+    #[command(subcommand)]
+    Sso(sso::Command),
+    /// Log in through the cluster's identity provider.
+    Login(login::Arguments),
     /// Show your identity, role and deployment scope.
     Whoami,
     /// Manage contexts: named connections to remote clusters.
@@ -74,6 +79,9 @@ pub enum Command {
     /// Create or update a deployment from a compose file.
     #[command(alias = "up")]
     Apply(apply::Arguments),
+    /// Deploy from Git branches on every push.
+    #[command(subcommand)]
+    Git(git::Command),
     /// Show an overview of deployments, replicas and routes.
     Status(status::Arguments),
     /// Open the dashboard in a browser.

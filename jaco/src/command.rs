@@ -20,9 +20,11 @@ pub mod exec;
 pub mod explain;
 pub mod floating_ip;
 pub mod get;
+pub mod git;
 pub mod history;
 pub mod image;
 pub mod job;
+pub mod login;
 pub mod logs;
 pub mod network;
 pub mod node;
@@ -42,6 +44,7 @@ pub mod secret;
 pub mod self_upgrade;
 pub mod services;
 pub mod settings;
+pub mod sso;
 pub mod status;
 pub mod token;
 pub mod top;
@@ -61,6 +64,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
 use crate::progress::Progress;
+use crate::timeouts::{BOOTSTRAP_TIMEOUT, NORMAL_TIMEOUT};
 use crate::view::change::Outcome;
 use crate::view::remark::Remark;
 use crate::view::services::Verb;
@@ -68,13 +72,6 @@ use crate::wait::{Target, outcome, until_running};
 
 /// Default timeout for cluster and node commands.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Default timeout for reads, and for changes that do not wait for their replicas.
-pub const NORMAL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Default timeout for `cluster init` and `node join`: the daemon writes its initial Raft log and then restarts all its
-/// subsystems.
-pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Default timeout for `--wait`, and for waiting until a node is drained or removed.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -91,6 +88,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Rollout(command) => rollout::run(command, invocation).await,
         Command::Job(command) => job::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
+        Command::Sso(command) => sso::run(command, invocation).await,
+        Command::Login(arguments) => Box::pin(login::run(arguments, invocation)).await,
+        Command::Git(command) => Box::pin(git::run(command, invocation)).await,
         Command::Whoami => whoami::run(invocation).await,
         Command::Context(command) => context::run(command, invocation).await,
         Command::Apply(arguments) => Box::pin(apply::run(arguments, invocation)).await,

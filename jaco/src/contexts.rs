@@ -60,6 +60,9 @@ pub struct Context {
     /// Operator token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// The identity provider through which `jaco login` got the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sso_provider: Option<String>,
     /// Path of the client certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_cert_path: Option<PathBuf>,
@@ -294,6 +297,7 @@ impl ContextFile {
             ssh: Vec::new(),
             server_name: self.server_name,
             token: self.token,
+            sso_provider: None,
         })
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use jaco_client::secrets::ClientCertificate;
-use jaco_client::{Client, Deadline, Endpoint, EndpointOptions, Staleness};
+use jaco_client::{Client, Deadline, Endpoint, EndpointOptions, RemoteOptions, Staleness};
 use jaco_output::report::json_warning;
 use jaco_proto::v1::ClusterStatusRequest;
 use jaco_types::{ErrorCode, UserError};
@@ -89,19 +89,31 @@ impl<'a> Invocation<'a> {
     pub async fn connect(&self) -> Result<Client, Failure> {
         let options = transport::endpoint_options(self.global, self.token.as_ref(), self.environment)?;
         self.warn_about_expiry(&options);
-        let endpoint = Endpoint::from_options(&options)?;
+        let client = self.connect_to(Endpoint::from_options(&options)?).await?;
+        self.learn_addresses(&client).await;
+        Ok(client.with_staleness(self.staleness.clone()))
+    }
+
+    /// Connects to remote nodes without credentials, in order to log in. Also returns how they were reached.
+    pub async fn connect_anonymously(&self) -> Result<(Client, RemoteOptions), UserError> {
+        let remote = transport::endpoint_options(self.global, None, self.environment)?.remote.ok_or_else(|| {
+            let text = "name the cluster with --server and --ca-fingerprint; an admin finds both in `jaco sso list`. \
+ For an image registry, use `jaco registry login`";
+            UserError::new(ErrorCode::Usage, text)
+        })?;
+        Ok((self.connect_to(Endpoint::anonymous(&remote)?).await?, remote))
+    }
+
+    async fn connect_to(&self, endpoint: Endpoint) -> Result<Client, UserError> {
         let endpoint_name = endpoint.to_string();
         let deadline = self.deadline_if_given();
-        let connected = deadline.limit(Client::connect(endpoint)).await.ok_or_else(|| {
+        deadline.limit(Client::connect(endpoint)).await.ok_or_else(|| {
             let after = duration(deadline.timeout());
             UserError::new(
                 ErrorCode::Unreachable,
                 format!("connecting to {endpoint_name} timed out after {after} (--timeout)"),
             )
-        })?;
-        let client = connected?;
-        self.learn_addresses(&client).await;
-        Ok(client.with_staleness(self.staleness.clone()))
+        })?
     }
 
     /// Returns whether commands go to the local daemon's control socket.
@@ -203,7 +215,8 @@ impl<'a> Invocation<'a> {
     /// Stores the nodes' addresses in the active context, so that it keeps working as nodes fail and are replaced.
     /// Errors are ignored, because the command does not depend on this.
     pub async fn learn_addresses(&self, client: &Client) -> Option<()> {
-        self.context().ok()??;
+        let in_use = self.context().ok()??;
+        in_use.clusters.find(&in_use.name, &in_use.path).ok().filter(|context| context.server_name.is_none())?;
         let status = client.cluster_status(ClusterStatusRequest {}, Deadline::after(LEARN_TIMEOUT)).await.ok()?;
         // Read the file again, because another command may have changed it during the call.
         let mut in_use = self.context().ok()??;

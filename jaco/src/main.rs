@@ -36,6 +36,7 @@ mod status_stream;
 mod subprocess;
 mod systemd;
 mod terminal;
+mod timeouts;
 mod transfer;
 mod transport;
 mod upgrade;

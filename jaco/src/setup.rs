@@ -35,11 +35,11 @@ use self::profile::Profile;
 use self::server::Server;
 use self::steps::Steps;
 pub use self::upgrade::upgrade;
-use crate::command::{BOOTSTRAP_TIMEOUT, NORMAL_TIMEOUT};
 use crate::contexts::{self, ContextFile};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::StepState;
+use crate::timeouts::{BOOTSTRAP_TIMEOUT, NORMAL_TIMEOUT};
 use crate::view::init::SetUp;
 use crate::view::node_list::NodeList;
 

@@ -52,7 +52,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["certificates", "certs"], "use `jaco certificate list` to list certificates"),
     (&["volumes"], "use `jaco volume list` to list volumes"),
     (&["secrets"], "use `jaco secret list` to list secrets"),
-    (&["login", "logout"], "use `jaco registry login` to store registry credentials for all nodes"),
+    (&["logout"], "use `jaco context remove` to forget a login, or `jaco registry logout` for a registry"),
     (&["nodes"], "use `jaco node list` to list nodes"),
     (&["stats"], "use `jaco top` to show the resource usage of nodes and replicas"),
     (&["cordon"], "use `jaco node cordon <hostname>` to stop scheduling new replicas on a node"),

@@ -6,7 +6,10 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Deploy and update",
-        &["apply", "scale", "restart", "stop", "start", "rollout", "rollback", "history", "job", "delete", "validate"],
+        &[
+            "apply", "git", "scale", "restart", "stop", "start", "rollout", "rollback", "history", "job", "delete",
+            "validate",
+        ],
     ),
     (
         "Monitor and troubleshoot",
@@ -23,6 +26,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "cluster",
             "node",
             "token",
+            "sso",
             "certificate",
             "floating-ip",
             "dns",
@@ -33,7 +37,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "debug",
         ],
     ),
-    ("Client commands", &["context", "completions", "help", "version", "whoami"]),
+    ("Client commands", &["context", "login", "completions", "help", "version", "whoami"]),
 ];
 
 const EXAMPLES: &str = "\

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use jaco_proto::v1::{ListImagesRequest, PruneImagesRequest, RemoveImageRequest};
+use jaco_proto::v1::{ClusterImage, ListImagesRequest, PruneImagesRequest, RemoveImageRequest};
 use jaco_types::{ErrorCode, UserError};
 
 use super::NORMAL_TIMEOUT;
@@ -22,6 +22,8 @@ pub enum Command {
     /// List the images of stored revisions, the services that use them, and how many nodes have them.
     #[command(alias = "ls")]
     List,
+    /// List the running images whose tags have moved in their registries.
+    Outdated,
     /// Remove unused images that JACO added to the nodes.
     Prune {
         /// Only show what would be removed.
@@ -50,6 +52,16 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::List => {
             let listed = client.image_list(ListImagesRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
             invocation.printer().show(&image::list(listed))
+        }
+        Command::Outdated => {
+            let listed = client.image_list(ListImagesRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+            let failure = |image: &ClusterImage| {
+                let text = format!("cannot check {}: {}", image.image, image.lookup_error);
+                (!image.lookup_error.is_empty()).then(|| UserError::new(ErrorCode::ImagePullFailed, text))
+            };
+            let errors = Vec::from_iter(listed.images.iter().filter_map(failure));
+            invocation.printer().show(&image::outdated(listed.images, errors.is_empty()))?;
+            if errors.is_empty() { Ok(()) } else { Err(Failure::Errors(errors)) }
         }
         Command::Prune { dry_run } => {
             let pruned = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE_TIMEOUT)).await?;

@@ -1,6 +1,6 @@
 //! Implements `ui`, which opens the dashboard by proxying a local port to a node with the user's CLI credentials.
 
-mod browser;
+pub(super) mod browser;
 mod domain;
 mod gate;
 mod relay;

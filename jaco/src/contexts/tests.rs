@@ -5,6 +5,7 @@ use super::*;
 fn context(name: &str) -> Context {
     Context {
         name: name.into(),
+        sso_provider: None,
         server_addrs: vec!["a:7000".into(), "b:7000".into()],
         server_name: None,
         ca_cert_path: Some("/ca.crt".into()),

@@ -7,7 +7,7 @@ use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Diagnostic, Disk, Files, PROJECT_VARIABLE, ProjectRequest, Severity, check};
 use jaco_project::Branch;
-use jaco_types::UserError;
+use jaco_types::{ErrorCode, UserError};
 
 use super::project::{Selection, find, name_from_directory};
 use super::shell;
@@ -71,6 +71,15 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         Ok(project) => project,
         Err(error) => return Manifest { errors: vec![error], ..Manifest::default() },
     };
+    if let (Some(source), None) = (&selection.git_source, &selection.project_name)
+        && let Some(name) = project.request.project_name.as_ref().filter(|name| *name != source.as_str())
+    {
+        let text = format!(
+            "the files define the deployment {name:.80}, not {source}; run `jaco git remove {source}`, and add the \
+             repository again with --name"
+        );
+        return Manifest { errors: vec![UserError::new(ErrorCode::ValidationFailed, text)], ..Manifest::default() };
+    }
     let configured_mode = project.setting("reading").and_then(|word| jaco_manifest::ParsingMode::parse(&word));
     if selection.reading.is_none() && configured_mode.is_some() {
         let mut chosen = selection.clone();

@@ -64,7 +64,9 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     let mut directory = dir.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
     let mut notes = Vec::new();
     let mut warning = None;
+    let mut files = Source::within(selection.checkout.as_deref());
     if !selection.has_paths()
+        && selection.checkout.is_none()
         && selection.compose.is_empty()
         && !has_project("", &request)
         && let Some(parent_dir) = parent_project()
@@ -83,9 +85,11 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         request.compose_variables.insert(PROJECT_VARIABLE.to_owned(), name.to_string());
     }
     let Some(path) = request.jaco_path.clone() else {
-        return Ok(Project { warning, ..without_jaco(request, directory, selection.project_name.as_ref(), notes)? });
+        return Ok(Project {
+            warning,
+            ..without_jaco((request, &files), directory, selection.project_name.as_ref(), notes)?
+        });
     };
-    let mut files = Source::default();
     if let Some(name) = &selection.project_name {
         let bytes = files.read(&path).ok();
         let problems = bytes.as_ref().and_then(|bytes| load(&path, bytes, Budget::default()).err());
@@ -96,7 +100,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         let renamed = text.and_then(|text| super::rename::renamed(&text, name));
         let rejection =
             || invalid_path(&format!("-p requires a line such as `deployment: shop` in {}", quote(&path)), &path);
-        files = Source::with_file(&path, renamed.ok_or_else(rejection)?);
+        files = files.with_file(&path, renamed.ok_or_else(rejection)?);
     }
     let mut project = Project { request, files, notes, warning };
     project.request.project_name = project.setting("deployment");
@@ -176,7 +180,7 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
 /// Generates a minimal `jaco.yaml` for a project that has only compose files. Unless a name is `given`, the deployment
 /// is named after `COMPOSE_PROJECT_NAME`, the compose `name`, or the directory.
 fn without_jaco(
-    mut request: ProjectRequest,
+    (mut request, disk): (ProjectRequest, &Source),
     mut directory: String,
     given: Option<&DeploymentName>,
     mut notes: Vec<String>,
@@ -191,7 +195,7 @@ fn without_jaco(
     }
     let path = join(&directory, JACO_NAMES[0]);
     request.jaco_path = Some(path.clone());
-    let files = |name: &str| Source::with_file(&path, format!("deployment: \"{name}\"\n"));
+    let files = |name: &str| disk.with_file(&path, format!("deployment: \"{name}\"\n"));
     let name = match given {
         Some(name) => Some(name.to_string()),
         None => name_in_files(&files("unnamed"), &request, &mut notes)?,

@@ -8,10 +8,10 @@ use jaco_client::{Client, Endpoint, EndpointOptions};
 use jaco_proto::v1::{ClusterStatusResponse, IssueTokenRequest, ListTokensRequest, Role};
 use jaco_types::{ErrorCode, OperatorName, UserError};
 
-use crate::command::NORMAL_TIMEOUT;
 use crate::contexts::{self, Clusters, ContextFile, IssuedCertificates};
 use crate::invocation::Invocation;
 use crate::private_file;
+use crate::timeouts::NORMAL_TIMEOUT;
 
 /// The files of one cluster name.
 pub struct Profile {

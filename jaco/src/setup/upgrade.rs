@@ -9,10 +9,10 @@ use jaco_types::{ErrorCode, UserError};
 use super::server::Server;
 use super::steps::Steps;
 use super::{PackageFlag, clean_up, connect, install, status_of};
-use crate::command::NORMAL_TIMEOUT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::StepState;
+use crate::timeouts::NORMAL_TIMEOUT;
 use crate::view::facts::UpgradedNode;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(15);

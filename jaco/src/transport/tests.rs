@@ -30,6 +30,7 @@ struct Home(tempfile::TempDir);
 impl Home {
     fn new(current: Option<&str>) -> Home {
         let bare = |name: &str| Context {
+            sso_provider: None,
             ssh: Vec::new(),
             name: name.into(),
             server_addrs: vec![format!("{name}:7000")],

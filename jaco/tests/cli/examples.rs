@@ -15,7 +15,14 @@ fn every_example_is_in_the_index_and_passes_strict_validation() {
     for example in examples {
         let name = example.file_name().unwrap().display();
         assert!(index.contains(&format!("]({name}/README.md)")), "examples/README.md does not link to {name}");
-        let end = run(jaco(&["validate", "--strict"]).current_dir(&example));
+        // The reader creates the `.env` file, which Git ignores.
+        let copy = tempfile::tempdir().unwrap();
+        assert!(std::process::Command::new("cp").arg("-R").arg(&example).arg(copy.path()).status().unwrap().success());
+        let project = copy.path().join(name.to_string());
+        if fs::read_to_string(project.join(".gitignore")).is_ok_and(|ignored| ignored.contains(".env")) {
+            fs::write(project.join(".env"), "POSTGRES_PASSWORD=sesame").unwrap();
+        }
+        let end = run(jaco(&["validate", "--strict"]).current_dir(&project));
         assert_eq!((end.code, end.stderr.as_str()), (0, ""), "{name}");
     }
 }

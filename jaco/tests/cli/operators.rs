@@ -180,7 +180,7 @@ fn no_connection_is_made_unverified() {
     let end = run(remote(&server, &["status", "--token", "short", "--ca-fingerprint", &server.fingerprint])
         .env_remove("JACO_TOKEN"));
     assert!(end.code == 5 && !end.stderr.contains("short"), "{end:?}");
-    let end = run(jaco(&["status", "--server", "nowhere", "--token", TOKEN]).env_remove("JACO_SERVER"));
+    let end = run(jaco(&["status", "--server", "nowhere:x", "--token", TOKEN]).env_remove("JACO_SERVER"));
     assert!(end.code == 2 && end.stderr.contains("host:port"), "{end:?}");
 }
 

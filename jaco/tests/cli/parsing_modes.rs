@@ -273,3 +273,59 @@ fn only_a_new_deployment_or_an_explicit_choice_gets_compose_up() {
     assert!(jaco_manifest::chooses_mode("", &sent.compose) && !is_up(sent));
     assert!(!is_up(old.apply(&[], &[])));
 }
+
+#[test]
+fn a_git_checkout_reads_nothing_outside_itself() {
+    let shop = Shop::with(&[
+        (".git/HEAD", ""),
+        ("Dockerfile", "FROM scratch"),
+        ("../node/key.env", "KEY=hunter2"),
+        ("../node/Dockerfile", "FROM hunter2"),
+        ("../node/compose.yaml", "services: {hunter2: {image: hunter2}}"),
+    ]);
+    let apply = |files: &[(&str, &str)]| {
+        files.iter().for_each(|(name, text)| std::fs::write(shop.dir.join(name), text).unwrap());
+        let end = shop.jaco(&["apply", "--checkout=.", "--git-source=shop"], &[]);
+        files.iter().for_each(|(name, _)| std::fs::remove_file(shop.dir.join(name)).unwrap());
+        end
+    };
+    let assert_confined = |files: &[(&str, &str)], reason: &str| {
+        let end = format!("{:?}", apply(files));
+        assert!(end.contains(reason) && !end.contains("hunter2"), "{files:?}: {end}");
+        assert!(shop.fake.script.applied.lock().unwrap().is_none(), "{files:?}");
+    };
+    let absolute = format!("services: {{a: {{image: a, env_file: {}/../node/key.env}}}}", shop.dir.display());
+    for compose in [
+        &absolute,
+        "include: [../node/compose.yaml]",
+        "services: {a: {extends: {file: ../node/compose.yaml, service: x}}}",
+        "services: {a: {image: a, env_file: ../node/key.env}}",
+        "services: {a: {image: a, label_file: /proc/self/environ}}",
+        "services: {a: {image: a, volumes: ['../node:/a:ro']}}",
+        "services: {a: {image: a, volumes: ['../node:/a']}}",
+        "services: {a: {image: a, volumes: ['../node/key.env:/a']}}",
+        "services: {a: {build: ../node}}",
+        "services: {a: {build: {context: ., dockerfile: ../node/Dockerfile}}}",
+        "services: {a: {build: {context: ., additional_contexts: [b=../node]}}}",
+        "{services: {a: {image: a, secrets: [s]}}, secrets: {s: {file: ../node/key.env}}}",
+        "{services: {a: {image: a, configs: [s]}}, configs: {s: {file: ../node/key.env}}}",
+    ] {
+        assert_confined(&[("compose.yaml", compose)], "outside");
+    }
+    let plain = ("compose.yaml", "services: {a: {image: a}}");
+    assert_confined(&[plain, ("jaco.yaml", "{deployment: shop, environment: ../node/key.env}")], "outside");
+    assert_confined(&[(".env", "COMPOSE_FILE=../node/compose.yaml")], "outside");
+    let included = ("part.yaml", "services: {a: {image: a, volumes: ['./key.env:/a:ro']}}");
+    assert_confined(
+        &[("compose.yaml", "include: [{path: part.yaml, project_directory: ../node}]"), included],
+        "outside",
+    );
+    assert_confined(&[plain, ("jaco.yaml", "deployment: blog")], "define the deployment blog, not shop");
+    std::fs::write(shop.dir.join("../compose.yaml"), plain.1).unwrap();
+    assert_confined(&[], "nothing to deploy");
+    assert_eq!(apply(&[plain]).code, 0);
+    // An apply reads build secrets only if the daemon needs the build.
+    let compose = "{services: {a: {build: {context: ., secrets: [s]}}}, secrets: {s: {file: ../node/key.env}}}";
+    std::fs::write(shop.dir.join("compose.yaml"), compose).unwrap();
+    assert!(shop.jaco(&["validate", "--checkout=.", "--git-source=shop"], &[]).stderr.contains("outside"));
+}

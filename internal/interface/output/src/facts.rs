@@ -265,6 +265,12 @@ pub struct Images {
     pub nodes: Vec<ImageStoreFacts>,
 }
 
+/// `image outdated`.
+#[derive(Serialize)]
+pub struct OutdatedImages {
+    pub images: Vec<ImageFacts>,
+}
+
 /// An image in `image list`.
 #[derive(Serialize)]
 pub struct ImageFacts {

@@ -6,8 +6,9 @@ use jaco_proto::v1;
 use serde::Serialize;
 
 use super::upper;
+use crate::git::GitRun;
 use crate::printable::Tabular;
-use crate::table::Table;
+use crate::table::{Table, or_dash};
 use crate::text::{timestamp, timestamp_seconds};
 
 /// A stored revision.
@@ -19,6 +20,8 @@ pub struct Revision {
     pub kind: String,
     pub active: bool,
     pub result: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git_run: Option<GitRun>,
     #[serde(skip)]
     applied_at_ms: u64,
 }
@@ -39,6 +42,7 @@ impl From<v1::HistoryResponse> for History {
             kind: wire.kind,
             active: wire.active,
             result: wire.result,
+            git_run: wire.git_run.map(Into::into),
             applied_at_ms: wire.applied_at_ms,
         };
         History { deployment: wire.deployment, revisions: wire.revisions.into_iter().map(revision).collect() }
@@ -47,15 +51,19 @@ impl From<v1::HistoryResponse> for History {
 
 impl Tabular for History {
     fn layout(&self) -> Table {
-        let mut table = Table::new(&["REVISION", "APPLIED_AT", "IDENTITY", "KIND", "RESULT"]);
+        let columns = if self.revisions.iter().any(|row| row.git_run.is_some()) { 6 } else { 5 };
+        let headings = ["REVISION", "APPLIED_AT", "IDENTITY", "KIND", "RESULT", "COMMIT"];
+        let mut table = Table::new(&Vec::from_iter(headings.into_iter().take(columns)));
         for row in &self.revisions {
-            table.row([
+            let cells = [
                 format!("{}{}", row.revision, if row.active { "*" } else { "" }),
                 timestamp_seconds(row.applied_at_ms),
                 row.identity.clone(),
                 upper(&row.kind),
                 upper(&row.result),
-            ]);
+                or_dash(row.git_run.as_ref().map(GitRun::summary)),
+            ];
+            table.row(cells.into_iter().take(columns));
         }
         table
     }

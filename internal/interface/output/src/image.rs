@@ -1,9 +1,9 @@
-//! Formats the output of `image list` and `image prune`.
+//! Formats the output of `image list`, `image outdated` and `image prune`.
 
 use jaco_proto::v1::{ClusterImage, ImageStore, ListImagesResponse, PruneImagesResponse, PrunedImages};
 use jaco_types::size_text;
 
-use super::facts::{ImageFacts, ImagePrune, ImageStoreFacts, ImageUserFacts, Images, PrunedNode};
+use super::facts::{ImageFacts, ImagePrune, ImageStoreFacts, ImageUserFacts, Images, OutdatedImages, PrunedNode};
 use super::simple::{Listing, list_or_dash};
 
 fn text_or_none(text: String) -> Option<String> {
@@ -28,6 +28,22 @@ pub fn list(ListImagesResponse { images, nodes }: ListImagesResponse) -> Listing
     let nodes = nodes.into_iter().map(store).collect();
     let headings = ["IMAGE", "DIGEST", "ARCH", "COPIES", "USED_BY"];
     Listing::new(|images| Images { images, nodes }, headings, images.into_iter().map(row)).with_notes(notes.into_iter())
+}
+
+/// Lists the images of active revisions whose tags have moved.
+pub fn outdated(images: Vec<ClusterImage>, has_checked_all: bool) -> Listing {
+    let moved = Vec::from_iter(images.into_iter().filter(|image| !image.moved_to.is_empty()));
+    let advice = (!moved.is_empty()).then_some("to update a service, run `jaco restart DEPLOYMENT/SERVICE`");
+    let notes = advice.or(has_checked_all.then_some("all images are up to date")).map(|note| (false, note.to_owned()));
+    let outdated_row = |mut image: ClusterImage| {
+        image.users.retain(|user| user.is_active);
+        let latest = short_digest(&image.moved_to);
+        let (facts, [name, running, _, _, users]) = row(image);
+        (facts, [name, running, latest, users])
+    };
+    let headings = ["IMAGE", "RUNNING", "LATEST", "USED_BY"];
+    Listing::new(|images| OutdatedImages { images }, headings, moved.into_iter().map(outdated_row))
+        .with_notes(notes.into_iter())
 }
 
 fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {

@@ -9,7 +9,7 @@ use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, screen_row};
 use super::repository_status::RepositoryStatus;
 use super::rollout::Rollouts;
-use super::{certificate, deployment, explain, failover, replica, route, upper};
+use super::{certificate, deployment, explain, failover, git, replica, route, upper};
 use crate::printable::Printable;
 use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
@@ -27,6 +27,9 @@ pub struct Status {
     pub floating_ips: Vec<failover::FloatingIp>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dns_names: Vec<failover::DnsName>,
+    /// The latest run of each deployment that follows a Git branch.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub git_runs: Vec<git::GitRun>,
     #[serde(flatten)]
     pub rollouts: Rollouts,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,6 +61,7 @@ impl TryFrom<v1::StatusResponse> for Status {
             certs: wire.certificates.into(),
             floating_ips: failover.floating_ips.into_iter().map(From::from).collect(),
             dns_names: failover.dns_names.into_iter().map(From::from).collect(),
+            git_runs: wire.git_runs.into_iter().map(From::from).collect(),
             rollouts: wire.rollouts.into(),
             backups: wire.backups.map(Into::into),
             problems: wire.problems.into_iter().map(Into::into).collect(),
@@ -79,6 +83,7 @@ impl Status {
         status.certs.0.retain(|row| matches_any(&[&row.domain, &row.last_result]));
         status.floating_ips.retain(|row| matches_any(&[&row.address, &row.state]));
         status.dns_names.retain(|row| matches_any(&[&row.name, &row.state]));
+        status.git_runs.retain(|row| matches_any(&[&row.deployment, &row.branch, &row.result]));
         status.problems.retain(|row| matches_any(&[&row.kind, &row.subject]));
         status
     }
@@ -201,7 +206,9 @@ impl Printable for Status {
         let autoscaling = self.autoscaling(None).map(|text| format!("\nAutoscaling:\n{text}")).unwrap_or_default();
         let previews = self.previews(None).map(|text| format!("\nPreviews:\n{text}")).unwrap_or_default();
         let failover = String::from_iter(self.failover(None).map(|section| format!("\n{section}")));
-        let optional = [certs, failover, rollouts, backups, autoscaling, previews, problems].concat();
+        let git = (!self.git_runs.is_empty()).then(|| format!("\nGit:\n{}", git::run_table(&self.git_runs).render()));
+        let optional =
+            [certs, failover, git.unwrap_or_default(), rollouts, backups, autoscaling, previews, problems].concat();
         format!(
             "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{optional}",
             deployments.render(),
@@ -258,6 +265,7 @@ impl Status {
         let sections = [
             section(self.deployments.is_empty(), "Deployments:", &deployments),
             self.deployment_explanations(screen),
+            section(self.git_runs.is_empty(), "Git:", &git::run_table(&self.git_runs)),
             self.rollouts
                 .unfinished(Some(screen))
                 .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Rollouts:")))

@@ -44,8 +44,8 @@ impl Table {
     }
 
     /// Adds a row. Control characters in its cells are replaced with spaces.
-    pub fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.rows.push(cells.map(|cell| one_line(&cell)).into());
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+        self.rows.push(cells.into_iter().map(|cell| one_line(&cell)).collect());
     }
 
     /// Renders the table for a terminal, or for a pipe if `screen` is `None`.

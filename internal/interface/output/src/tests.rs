@@ -320,6 +320,7 @@ fn history() {
         kind: "apply".into(),
         active,
         result: result.into(),
+        git_run: None,
     };
     let wire = v1::HistoryResponse {
         deployment: "shop".into(),

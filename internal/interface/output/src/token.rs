@@ -74,6 +74,8 @@ pub struct Operator {
     pub issued_at: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked_at: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
     pub allows_privileged: bool,
     pub role: Role,
     /// Empty for an unscoped token.
@@ -100,6 +102,7 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
                 identity: wire.identity,
                 issued_at: timestamp(wire.issued_at_ms),
                 revoked_at: wire.revoked_at_ms.map(timestamp),
+                expires_at: wire.expires_at_ms.map(timestamp),
                 allows_privileged: wire.allows_privileged,
                 deployments: wire.deployments,
                 issued_at_ms: wire.issued_at_ms,
@@ -111,7 +114,7 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
 }
 
 /// Formats a token's scope. `*` means unscoped, and cannot be a deployment name.
-fn scope_cell(deployments: &[String]) -> String {
+pub(crate) fn scope_cell(deployments: &[String]) -> String {
     if deployments.is_empty() { "*".to_owned() } else { deployments.join(",") }
 }
 

@@ -10,7 +10,7 @@ use crate::global::Environment;
 /// Opens the link through a private redirect file, because any local user can read a process's arguments. Keep the
 /// returned file until the browser has read it. Returns `None` without a desktop or a browser; the link is printed
 /// anyway.
-pub(super) fn open(link: &str, environment: Environment<'_>) -> Option<NamedTempFile> {
+pub fn open(link: &str, environment: Environment<'_>) -> Option<NamedTempFile> {
     environment("DISPLAY").or_else(|| environment("WAYLAND_DISPLAY"))?;
     let mut file = tempfile::Builder::new().prefix("jaco-ui-").suffix(".html").tempfile().ok()?;
     file.write_all(super::gate::redirect_page(link).as_bytes()).ok()?;

@@ -44,6 +44,7 @@ fn hash(secret: &str) -> [u8; 32] {
 /// Returns an HTML page that redirects to `address`, which must be trusted. An HTTP redirect would not work: after a
 /// cross-origin link, the browser would not send the `SameSite=Strict` cookie.
 pub(super) fn redirect_page(address: &str) -> String {
+    let address = address.replace('&', "&amp;").replace('\'', "%27");
     format!(
         "<!doctype html><html lang=en><meta name=color-scheme content='light dark'><title>JACO</title>\
          <meta http-equiv=refresh content='0;url={address}'><a href='{address}'>Open the dashboard</a>"

@@ -42,6 +42,12 @@ pub struct Selection {
     /// Treat notes and warnings as errors.
     #[arg(long)]
     pub strict: bool,
+    /// For the daemon: the root of an untrusted checkout, outside which the manifests may read nothing.
+    #[arg(long, hide = true, requires = "git_source")]
+    pub checkout: Option<std::path::PathBuf>,
+    /// For the daemon: the name of the Git source, which must be the deployment's name.
+    #[arg(long, hide = true)]
+    pub git_source: Option<DeploymentName>,
     /// Whether the files are read for the preview named by `project_name`.
     #[arg(skip)]
     pub is_preview: bool,

@@ -237,6 +237,7 @@ impl Tokens for Service {
 
     async fn list(&self, _: Request<ListTokensRequest>) -> Result<Response<ListTokensResponse>, Status> {
         let token = |identity: &str, role: Role, revoked_at_ms| OperatorToken {
+            expires_at_ms: None,
             identity: identity.into(),
             role: role.into(),
             issued_at_ms: 1_700_000_000_000,
