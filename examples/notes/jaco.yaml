@@ -1,0 +1,3 @@
+deployment: notes
+routes:
+  - { domain: notes.example.org, service: nginx, port: 80 }
