@@ -4,7 +4,27 @@
 getting_started() {
     in_new_folder shop
     page docs/tutorial/getting-started.md
-    tested_by 'make package' the_same_programs_give_the_same_packages
+    tested_by 'jaco cluster init' getting_started_ends_with_a_push
+    tested_by 'jaco git add' getting_started_ends_with_a_push
+    tested_by 'curl -d' getting_started_ends_with_a_push
+    tested_by 'git commit' getting_started_ends_with_a_push
+    page docs/guides/git.md
+    tested_by 'jaco git add' a_branch_is_followed_through_webhooks_bad_commits_and_a_new_leader
+    tested_by '--secret-file secrets/' secrets_come_from_sops_and_previews_get_their_own
+    tested_by '--preview-env-file' secrets_come_from_sops_and_previews_get_their_own
+    page docs/guides/secret-managers.md
+    tested_by 'jaco git set' secrets_come_from_sops_and_previews_get_their_own
+    tested_by 'jaco secret set' secrets_come_from_sops_and_previews_get_their_own
+    tested_by 'exec-env' secrets_come_from_sops_and_previews_get_their_own
+    page docs/guides/sso.md
+    tested_by 'jaco sso add' people_and_jobs_log_in_through_a_real_provider
+    tested_by 'jaco login' people_and_jobs_log_in_through_a_real_provider
+    page docs/guides/deploying-from-ci.md
+    tested_by 'jaco sso add' people_and_jobs_log_in_through_a_real_provider
+    tested_by 'jaco login' people_and_jobs_log_in_through_a_real_provider
+
+    page docs/guides/install.md
+    tested_by 'apt-get install jaco' apt_installs_and_upgrades_from_the_signed_repository
     tested_by 'jaco cluster init --name home' three_bare_hosts_become_a_cluster
     follow '$ jaco doctor'
     printed 'engine*OK'
@@ -13,6 +33,7 @@ getting_started() {
     follow '$ jaco node list'
     printed 'host3*READY*VOTER'
 
+    page docs/tutorial/apply.md
     block 'image: redis:7' >compose.yaml
     follow 'what would happen?'
     printed 'Applied revision: 1'
@@ -29,7 +50,7 @@ getting_started() {
     page README.md
     tested_by 'make install' make_install_leaves_a_service_that_is_ready_for_init
 
-    page docs/tutorial/getting-started.md
+    page docs/tutorial/apply.md
     follow 'jaco delete shop'
     says shop/data jaco volume list
 

@@ -52,10 +52,10 @@ in_new_folder() {
 visit() { curl -fsS -o /dev/null -w '%{http_code}' -H "Host: $1" http://localhost/; }
 sql() { jaco exec "$1/db" psql --host localhost --username postgres --tuples-only --no-align --command "$2"; }
 
-# The project of Getting started, with its route.
+# The project of the tutorial, with its route.
 write_the_shop() {
     in_new_folder shop
-    page docs/tutorial/getting-started.md
+    page docs/tutorial/apply.md
     block 'image: redis:7' >compose.yaml
     block 'replicas: 3' >jaco.yaml
 }

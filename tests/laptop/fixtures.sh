@@ -37,7 +37,7 @@ END
 
 # authorize N: lets the laptop's key log in as root, and as `admin`, who may use sudo.
 authorize() {
-    laptop cat .ssh/id_ed25519.pub | on "$1" sh -ec 'useradd --create-home admin; echo "admin ALL=NOPASSWD: ALL" >/etc/sudoers.d/admin
+    on 9 cat /home/dev/.ssh/id_ed25519.pub | on "$1" sh -ec 'useradd --create-home admin; echo "admin ALL=NOPASSWD: ALL" >/etc/sudoers.d/admin
         echo "127.0.1.1 $(hostname)" >>/etc/hosts
         mkdir -p /root/.ssh /home/admin/.ssh; tee /root/.ssh/authorized_keys >/home/admin/.ssh/authorized_keys'
 }
@@ -45,7 +45,7 @@ authorize() {
 new_server() {
     boot "$1" bare
     authorize "$1"
-    laptop sh -c "ssh-keyscan -t ed25519 $net.$1 >>.ssh/known_hosts 2>/dev/null"
+    laptop sh -c "ssh-keyscan -t ed25519 $net.$1 >>~/.ssh/known_hosts 2>/dev/null"
 }
 
 has_nothing_installed() {

@@ -41,18 +41,25 @@ interrupt() {
 }
 
 an_interrupted_set_up_is_completed_by_the_same_command() {
-    local key
-    interrupt 'installing' init --ssh $servers
-    key=$(laptop cat .config/jaco/home/recovery.key)
-    interrupt 'joining the cluster' init --ssh $servers
-    says 'node1*READY*VOTER*node3*READY*VOTER*recovery.key' init --ssh $servers
-    says 'is ready' init --ssh $servers
-    prints "$key" laptop cat .config/jaco/home/recovery.key
-    prints dev jaco token list -q
+    local key config=/home/dev/second servers=root@$net.6,admin@$net.7
+    second() { laptop env XDG_CONFIG_HOME=$config jaco "$@"; }
+    set_up() { second cluster init --name second --package /shared/this --ssh "$servers"; }
+    new_server 6
+    new_server 7
+    interrupt 'installing' set_up
+    key=$(laptop cat $config/jaco/second/recovery.key)
+    interrupt 'joining the cluster' set_up
+    says 'node6*READY*node7*READY*recovery.key' set_up
+    says 'is ready' set_up
+    prints "$key" laptop cat $config/jaco/second/recovery.key
+    prints dev second token list -q
     prints_nothing on 9 sh -c 'pgrep -u dev -x ssh || true'
-    jaco backup /home/dev/backup.tar.gz >/dev/null 2>&1
-    laptop cat backup.tar.gz | on 1 sh -c 'cat >/tmp/backup.tar.gz'
-    says 'can be restored' on 1 jaco backup verify /tmp/backup.tar.gz --recovery-key-file /dev/stdin <<<"$key"
+    says backup.tar.gz second backup export --file /home/dev/backup.tar.gz
+    on 9 cat /home/dev/backup.tar.gz | on 6 sh -c 'cat >/tmp/backup.tar.gz'
+    on 9 cat $config/jaco/second/recovery.key | on 6 sh -c 'cat >/tmp/recovery.key'
+    says 'can be restored' on 6 jaco backup verify /tmp/backup.tar.gz --recovery-key-file /tmp/recovery.key
+    power_cut 6
+    power_cut 7
 }
 
 # The private addresses of this server lead nowhere, so it must use its public one.
@@ -60,7 +67,7 @@ a_server_is_added_from_a_signed_release_and_other_clusters_are_left_alone() {
     local host
     new_server 4
     refuses 'no release key' jaco node add root@d --package "$releases/this"
-    laptop cp /shared/this/release.pub .config/jaco
+    laptop cp /shared/this/release.pub /home/dev/.config/jaco
     on 4 sh -c 'ip link add a0 up type veth peer a1; ip address add 192.168.7.1/24 dev a0'
     on 4 sh -c 'echo admin:sesame | chpasswd; echo "admin ALL=ALL" >/etc/sudoers.d/admin'
     says 'node4*READY' laptop script -qec "jaco node add admin@d --package $releases/this" /dev/null <<<sesame

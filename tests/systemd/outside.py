@@ -4,7 +4,7 @@ import http.client, http.server, os, socket, ssl, sys, threading, time
 
 def serve(folder, certificate, key):
     os.chdir(folder)
-    server = http.server.ThreadingHTTPServer(("", 443), http.server.SimpleHTTPRequestHandler)
+    server = http.server.ThreadingHTTPServer(("10.96.0.254", 443), http.server.SimpleHTTPRequestHandler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     server.socket = context.wrap_socket(server.socket, server_side=True)

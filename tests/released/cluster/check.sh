@@ -123,6 +123,8 @@ refuses_compose_up() {
 networks: {default: {enable_ipv6: true}}' >late/compose.yml
     refuses 'upgrade all nodes' apply_late --reading compose-up
     refuses 'upgrade all nodes' jaco network create --ipv6 edge
+    refuses 'upgrade all nodes' jaco git add https://git.example.org/shop
+    refuses 'upgrade all nodes' jaco sso add corp --issuer https://login.example.org --client-id jaco
     says 'containers have IPv6 only with' apply_late
 }
 

@@ -1,6 +1,6 @@
 # The cases about packages, and about the daemon's life under systemd.
 
-# install_on N RELEASE [FORMAT]: as docs/tutorial/getting-started.md does it.
+# install_on N RELEASE [FORMAT]: as docs/guides/install.md describes it.
 install_on() { on "$1" sh -ec "cd /tmp; curl -fsSO $releases/this/install.sh; sh install.sh $releases/$2 ${3:-}"; }
 unit_is() { [ "$(on "$1" systemctl show --value -p "$3" "$2")" = "$4" ]; }
 all_ready() { [ "$(on "$1" jaco node list | grep -c READY)" = 3 ] && prints 'shop active' on "$1" jaco status shop -q; }
