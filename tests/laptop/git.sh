@@ -26,7 +26,7 @@ getting_started_ends_with_a_push() {
     page docs/tutorial/getting-started.md
     block 'jaco cluster init' root@c admin@c target/package /shared/this | says 'node1*READY*VOTER*node3*READY*VOTER*recovery.key' on_laptop
     echo "  the set-up took $((SECONDS - begun)) s, of which dpkg took $(apt_seconds) s"
-    publish_images "$(ls -t /var/cache/jaco-lab/images-*.tar | head -n 1)"
+    publish_images "$(tests/images/make)"
     jaco cluster set "acme_ca=https://$hub:14000/dir" acme_ca_root=/shared/root.crt dashboard_domain=jaco.example.org >/dev/null
 
     new_repository notes

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Pushes the images in an archive of `docker save` to a registry's `library`. Unlike Docker, it does not spend time on compression.
+"""Pushes the images of tests/images/make to a registry's `library`. Unlike Docker, it does not spend time on compression.
 
 Usage: push.py ARCHIVE REGISTRY_URL CA_FILE
 """
@@ -28,14 +28,14 @@ def upload(repository, path, media_type):
         source, descriptor = uploaded[path]
         send("POST", f"{uploads}?mount={descriptor['digest']}&from={source}")
         return descriptor
-    data = archive.extractfile(path).read()
+    data = archive.extractfile(f"./{path}").read()
     digest = "sha256:" + hashlib.sha256(data).hexdigest()
     send("PUT", f"{send('POST', uploads).headers['Location']}&digest={digest}", data)
     uploaded[path] = repository, {"mediaType": media_type, "digest": digest, "size": len(data)}
     return uploaded[path][1]
 
 
-for image in json.load(archive.extractfile("manifest.json")):
+for image in json.load(archive.extractfile("./manifest.json")):
     name, tag = f"library/{image['RepoTags'][0]}".split(":")
     manifest = {
         "schemaVersion": 2,

@@ -7,7 +7,7 @@ tools=/shared/tools
 # One certificate serves all these servers.
 make_certificate() {
     local key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2)
-    openssl req -x509 "${key[@]}" -subj /CN=internet -keyout "$work/root.key" -out "$shared/root.crt"
+    openssl req -x509 "${key[@]}" -subj /CN=internet -addext keyUsage=keyCertSign -keyout "$work/root.key" -out "$shared/root.crt"
     openssl req -x509 "${key[@]}" -subj /CN=servers -CA "$shared/root.crt" -CAkey "$work/root.key" -addext basicConstraints=CA:FALSE \
         -addext "subjectAltName=IP:$hub,DNS:registry-1.docker.io" -keyout "$work/servers.key" -out "$work/servers.crt"
 } 2>/dev/null
@@ -39,7 +39,7 @@ find_internet() {
     on "$1" sh -ec "echo $hub registry-1.docker.io >>/etc/hosts; install -D /shared/root.crt /usr/local/share/ca-certificates/internet.crt"
 }
 
-# publish_images ARCHIVE: pushes the images of `docker save` to Docker Hub.
+# publish_images ARCHIVE: pushes the images of tests/images/make to Docker Hub.
 publish_images() { outside python3 tests/laptop/push.py "$1" "https://$hub" "$shared/root.crt"; }
 
 # publish_web TEXT: moves the tag web:1 to a small web server with this page.
