@@ -48,6 +48,8 @@ pub struct Texts {
     withheld: Option<BTreeSet<PathBuf>>,
     /// Set for a preview that is restricted to the files that git tracks.
     branch: Option<Branch>,
+    /// The root of an untrusted checkout.
+    checkout: Option<PathBuf>,
 }
 
 impl Texts {
@@ -61,6 +63,7 @@ impl Texts {
             variables: &self.variables,
             withheld,
             branch,
+            checkout: self.checkout.as_deref(),
         })
     }
 }
@@ -194,6 +197,7 @@ fn check_project(
     manifest.texts = valid.map(|project| Texts {
         withheld,
         branch: branch.ok().flatten(),
+        checkout: selection.checkout.clone(),
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
         parsing_mode: request.parsing_mode,

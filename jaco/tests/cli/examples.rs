@@ -19,10 +19,12 @@ fn every_example_is_in_the_index_and_passes_strict_validation() {
         let copy = tempfile::tempdir().unwrap();
         assert!(std::process::Command::new("cp").arg("-R").arg(&example).arg(copy.path()).status().unwrap().success());
         let project = copy.path().join(name.to_string());
+        let mut validate = jaco(&["validate", "--strict"]);
         if fs::read_to_string(project.join(".gitignore")).is_ok_and(|ignored| ignored.contains(".env")) {
             fs::write(project.join(".env"), "POSTGRES_PASSWORD=sesame").unwrap();
+            validate.args(["--env-file", ".env"]);
         }
-        let end = run(jaco(&["validate", "--strict"]).current_dir(&project));
+        let end = run(validate.current_dir(&project));
         assert_eq!((end.code, end.stderr.as_str()), (0, ""), "{name}");
     }
 }

@@ -303,6 +303,9 @@ fn a_git_checkout_reads_nothing_outside_itself() {
         "services: {a: {image: a, label_file: /proc/self/environ}}",
         "services: {a: {image: a, volumes: ['../node:/a:ro']}}",
         "services: {a: {image: a, volumes: ['../node:/a']}}",
+        "services: {a: {image: a, volumes: ['../missing:/a']}}",
+        "services: {a: {image: a, volumes: ['../missing:/a:ro']}}",
+        "services: {a: {build: ../missing}}",
         "services: {a: {image: a, volumes: ['../node/key.env:/a']}}",
         "services: {a: {build: ../node}}",
         "services: {a: {build: {context: ., dockerfile: ../node/Dockerfile}}}",
@@ -314,7 +317,10 @@ fn a_git_checkout_reads_nothing_outside_itself() {
     }
     let plain = ("compose.yaml", "services: {a: {image: a}}");
     assert_confined(&[plain, ("jaco.yaml", "{deployment: shop, environment: ../node/key.env}")], "outside");
-    assert_confined(&[(".env", "COMPOSE_FILE=../node/compose.yaml")], "outside");
+    assert_confined(&[(".env", "COMPOSE_FILE=../node/compose.yaml")], "does not exist");
+    let moved = (".env", "COMPOSE_FILE=/dev/null:compose.yaml");
+    let mounts = ("compose.yaml", "{name: shop, services: {a: {image: a, volumes: ['./shm:/a:ro']}}}");
+    assert_confined(&[moved, mounts], "outside");
     let included = ("part.yaml", "services: {a: {image: a, volumes: ['./key.env:/a:ro']}}");
     assert_confined(
         &[("compose.yaml", "include: [{path: part.yaml, project_directory: ../node}]"), included],

@@ -3,10 +3,8 @@
 //! The author of a branch controls its manifests, so they cannot be trusted to declare which files are secret. Only Git
 //! can distinguish the branch's files from secrets in the same working tree.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use jaco_manifest::{COMPOSE_NAMES, Files, ProjectRequest, ReadError};
@@ -40,11 +38,7 @@ impl Branch {
         else {
             return Ok(None);
         };
-        // Run Git at the repository root. In a subdirectory, Git could use a nested repository that the branch
-        // committed.
-        let listed = list_files(&dirs.root, &["--recurse-submodules"])?;
-        let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-        let tracked = BTreeSet::from_iter(names.map(|name| dirs.root.join(OsStr::from_bytes(name))));
+        let tracked = list_files(&dirs.root, &["--recurse-submodules"])?;
         if !tracked.iter().any(|file| file.starts_with(&dirs.base)) {
             return Err(io::Error::other("no file in the project directory is tracked"));
         }
@@ -146,7 +140,7 @@ mod tests {
         let directory = Path::new(&read.directory);
         let withheld = withhold(&mut spec, directory, &read.withheld_env_files.unwrap());
         let (variables, withheld, branch) = (&read.variables, Some(&withheld), Some(&branch));
-        let project = Project { spec: &spec, directory, variables, withheld, branch };
+        let project = Project { spec: &spec, directory, variables, withheld, branch, checkout: None };
         let found = scan(project, &Choices::default(), Vec::new);
         if let Some(error) = found.errors.first() {
             return Err(error.message.clone());

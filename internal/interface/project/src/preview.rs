@@ -69,8 +69,14 @@ services: {a: {build: app, env_file: app/app.env, secrets: [key], configs: [env]
 
         let directory = Path::new(&read.directory);
         let withheld = withhold(&mut spec, directory, &read.withheld_env_files.unwrap());
-        let project =
-            Project { spec: &spec, directory, variables: &read.variables, withheld: Some(&withheld), branch: None };
+        let project = Project {
+            spec: &spec,
+            directory,
+            variables: &read.variables,
+            withheld: Some(&withheld),
+            branch: None,
+            checkout: None,
+        };
         let found = scan(project, &Choices::default(), Vec::new);
         assert_eq!((&found.errors[..], &found.secrets["secrets.key"][..]), (&[][..], &b"try"[..]));
         assert_eq!(found.secrets["configs.env"], b"WORD=try\n");

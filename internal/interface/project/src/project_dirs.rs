@@ -39,6 +39,8 @@ pub(crate) struct ProjectDirs<'a> {
     pub(crate) root: PathBuf,
     pub(crate) is_in_git: bool,
     allow_outside: bool,
+    /// Whether errors must not reveal which paths exist outside `root`.
+    is_confined: bool,
     /// For a preview, the untracked paths, which the preview must not receive.
     untracked: Option<&'a Untracked>,
     /// The untracked entries that were skipped while listing directories.
@@ -49,10 +51,28 @@ impl<'a> ProjectDirs<'a> {
     pub(crate) fn of(directory: &Path, allow_outside: bool) -> Self {
         let base = Path::new(".").join(directory);
         let base = base.canonicalize().unwrap_or(base);
-        let git_root = base.ancestors().find(|dir| dir.join(".git").exists());
+        let git_root = crate::local::git_root(&base);
         let root = git_root.unwrap_or(&base).to_owned();
         let is_in_git = git_root.is_some();
-        ProjectDirs { base, root, is_in_git, allow_outside, untracked: None, excluded: RefCell::default() }
+        ProjectDirs {
+            base,
+            root,
+            is_in_git,
+            allow_outside,
+            is_confined: false,
+            untracked: None,
+            excluded: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn confined_to(self, checkout: Option<&Path>) -> Self {
+        let Some(checkout) = checkout else { return self };
+        let root = checkout.canonicalize().unwrap_or_else(|_| checkout.to_owned());
+        ProjectDirs { root, allow_outside: false, is_confined: true, ..self }
+    }
+
+    fn is_hidden(&self, absolute: &Path) -> bool {
+        self.is_confined && !absolute.starts_with(&self.root)
     }
 
     pub(crate) fn with_untracked(self, untracked: Option<&'a Untracked>) -> Self {
@@ -95,7 +115,8 @@ impl<'a> ProjectDirs<'a> {
     /// Returns the `.preview` file that replaces `path`, an env file or secret file of the original deployment.
     pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let preview_path = format!("{path}{PREVIEW_SUFFIX}");
-        if !self.locate(&preview_path).exists() {
+        let absolute = self.locate(&preview_path);
+        if !self.is_hidden(&absolute) && !absolute.exists() {
             return Err(invalid(path, Problem::WithheldFromPreview { preview_path }));
         }
         self.locate_allowed(&preview_path)
@@ -111,6 +132,7 @@ impl<'a> ProjectDirs<'a> {
     pub(crate) fn locate_explicit(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate(path);
         match absolute.metadata() {
+            _ if self.is_hidden(&absolute) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(invalid(path, Problem::Missing)),
             Err(error) => return Err(invalid(path, error)),
             Ok(_) => {}
@@ -125,6 +147,8 @@ impl<'a> ProjectDirs<'a> {
     /// Returns whether the path does not exist. A dangling symlink does not count as missing, because it may point to
     /// an unmounted disk.
     pub(crate) fn is_missing(&self, path: &str) -> bool {
-        self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        let absolute = self.locate(path);
+        !self.is_hidden(&absolute)
+            && absolute.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
     }
 }

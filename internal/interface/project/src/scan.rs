@@ -41,11 +41,14 @@ pub struct Project<'a> {
     pub withheld: Option<&'a BTreeSet<PathBuf>>,
     /// Set for a preview that is restricted to the files that Git tracks.
     pub branch: Option<&'a Branch>,
+    /// The root of an untrusted checkout. Nothing outside it is read, wherever the project directory is.
+    pub checkout: Option<&'a Path>,
 }
 
 impl<'a> Project<'a> {
     pub(crate) fn dirs(&self, allow_outside: bool) -> ProjectDirs<'a> {
-        ProjectDirs::of(self.directory, allow_outside).with_untracked(self.branch.map(|branch| &branch.untracked))
+        let dirs = ProjectDirs::of(self.directory, allow_outside).confined_to(self.checkout);
+        dirs.with_untracked(self.branch.map(|branch| &branch.untracked))
     }
 }
 

@@ -24,6 +24,7 @@ fn with_project<T>(script: &str, keys: &str, inspect: impl FnOnce(Project<'_>) -
         variables: &read.variables,
         withheld: None,
         branch: None,
+        checkout: None,
     })
 }
 

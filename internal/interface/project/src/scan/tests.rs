@@ -31,6 +31,7 @@ fn scanned_in(dir: &Path, script: &str, volumes: &str, choices: &Choices, mounts
             variables: &read.variables,
             withheld: None,
             branch: None,
+            checkout: None,
         },
         choices,
         mounts,
