@@ -44,6 +44,7 @@ const IGNORED_KEYS: &[&str] = &[
     "MemoryDenyWriteExecute",
     "MemoryMax",
     "NotifyAccess",
+    "OOMPolicy",
     "OOMScoreAdjust",
     "ProtectClock",
     "ProtectControlGroups",

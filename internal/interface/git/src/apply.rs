@@ -28,7 +28,7 @@ pub struct Job {
 pub enum ApplyError {
     /// The commit is at fault.
     Rejected(String),
-    /// The cluster was unavailable, so another attempt may succeed.
+    /// The cluster or the Git server was unavailable, so another attempt may succeed.
     Interrupted(String),
 }
 
@@ -70,6 +70,7 @@ impl Applier for JacoApply {
             let (status, ()) = ran.map_err(cannot_run)?;
             match status.code() {
                 Some(0) => Ok(()),
+                Some(126 | 127) => Err(cannot_run(std::io::Error::other(one_line(&log.text())))),
                 Some(code) => Err(failure(code, &log.text())),
                 None => Err(ApplyError::Interrupted(format!("`jaco apply` ended with {status}"))),
             }

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::apply::{ApplyError, Job};
-use crate::plan::{Lane, Step, Target, next_step};
+use crate::plan::{Lane, NO_ROOM, Step, Target, has_room, next_step};
 use crate::process::Log;
-use crate::repository::{FetchError, Repository};
-use crate::runs::{self, APPLY_TIMEOUT};
+use crate::repository::Repository;
+use crate::runs::{self, APPLY_TIMEOUT, MAX_ATTEMPTS};
 use crate::secrets::Secrets;
 use crate::sources::{GitSources, lock, new_secret};
 use crate::tree;
@@ -105,7 +105,9 @@ impl Follower {
                 tracing::warn!(source = %self.name, %error, "cannot follow a Git source");
                 false
             });
-            if !has_acted {
+            if has_acted && self.awaits_last_attempt() {
+                timeout(POLL_INTERVAL, poll.changed()).await.ok();
+            } else if !has_acted {
                 let inputs_change = async { while self.inputs() == inputs && changes.changed().await.is_ok() {} };
                 tokio::select! {
                     _ = poll.changed() => {}
@@ -124,6 +126,14 @@ impl Follower {
         let requested = self.lane.latest_runs(&view, source).into_iter().filter(|run| run.is_sync_requested);
         let is_deployed = view.get::<Deployment>(self.name.as_str()).is_some();
         Some((GitSource { failure: None, ..source.clone() }, requested.map(Stored::key).collect(), is_deployed))
+    }
+
+    /// A short outage must not use up all attempts of a commit.
+    fn awaits_last_attempt(&self) -> bool {
+        let view = self.sources.parts.store.view();
+        let Some(source) = view.get::<GitSource>(self.name.as_str()) else { return false };
+        let newest = self.lane.latest_runs(&view, source).into_iter().max_by_key(|run| run.started_at_ms);
+        newest.is_some_and(|run| run.is_sync_requested && run.attempts + 1 == MAX_ATTEMPTS)
     }
 
     fn poll_interval(&self) -> Duration {
@@ -191,10 +201,16 @@ impl Follower {
         let _permit =
             if is_preview { &sources.preview_checkouts } else { &sources.production_checkouts }.acquire().await;
         let (log, listed) = (Log::default(), target.commit.clone());
-        let (root, subject) = match repository.check_out(self.name.as_str(), &mut target, sources.limits, &log).await {
-            Ok((root, subject)) => (prepare(root, source, secrets.files(is_preview)).await, subject),
-            Err(FetchError::TooLarge) => (Err(sources.limits.exceeded()), String::new()),
-            Err(FetchError::Failed(reason)) => return self.report(Some(reason)).await,
+        let checked_out = if is_preview && !has_room(&sources.parts.store.view(), source, &target.deployment) {
+            Err(ApplyError::Rejected(NO_ROOM.to_owned()))
+        } else {
+            repository.check_out(self.name.as_str(), &mut target, sources.limits, &log).await
+        };
+        let (root, subject) = match checked_out {
+            Ok((root, subject)) => {
+                (prepare(root, source, secrets.files(is_preview)).await.map_err(ApplyError::Rejected), subject)
+            }
+            Err(error) => (Err(error), String::new()),
         };
         self.report(None).await?;
         let view = sources.parts.store.view();
@@ -220,9 +236,10 @@ impl Follower {
                 let timed_out = |_| Err(ApplyError::Rejected("the apply timed out after 2 hours".to_owned()));
                 timeout(APPLY_TIMEOUT, sources.parts.applier.apply(&job, &log)).await.unwrap_or_else(timed_out)
             }
-            Err(reason) => {
+            Err(error) => {
+                let (ApplyError::Rejected(reason) | ApplyError::Interrupted(reason)) = &error;
                 log.append(format!("Error: {reason}\n").as_bytes());
-                Err(ApplyError::Rejected(reason))
+                Err(error)
             }
         };
         self.finish(&run, &result, &log.text()).await

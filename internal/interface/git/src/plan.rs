@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentName, GitRun, GitSource, PreviewRules, preview_name};
+use jaco_types::{Deployment, DeploymentName, GitRun, GitRunState, GitSource, Preview, PreviewRules, preview_name};
 use ring::digest::{SHA256, digest};
 
 use crate::settings::{is_branch, matches};
 
 const MAX_LABEL_BYTES: usize = 30;
+/// The failure of a run that is repeated as soon as there is room.
+pub(crate) const NO_ROOM: &str = "the deployment has reached `previews.max`; delete a preview, or raise the limit";
 
 /// The commit of each branch. Always complete: a listing that fails or is too large is an error.
 pub(crate) type Listing = BTreeMap<String, String>;
@@ -63,7 +65,10 @@ pub(crate) fn next_step(
     let runs = lane.latest_runs(view, source);
     let deploy = |deployment: &DeploymentName, branch: &str, latest: Option<&GitRun>| {
         let commit = listing.get(branch)?.clone();
-        let is_due = latest.is_none_or(|run| run.commit != commit || run.is_sync_requested);
+        let has_got_room = |run: &GitRun| {
+            matches!(&run.state, GitRunState::Failed(reason) if reason == NO_ROOM) && has_room(view, source, deployment)
+        };
+        let is_due = latest.is_none_or(|run| run.commit != commit || run.is_sync_requested || has_got_room(run));
         is_due.then(|| Step::Deploy(Target { deployment: deployment.clone(), branch: branch.to_owned(), commit }))
     };
     if lane == Lane::Production {
@@ -89,6 +94,13 @@ pub(crate) fn next_step(
     }
     // The branch that has waited longest goes first, so that a busy branch cannot starve the others.
     Ok(due.into_iter().min_by_key(|(since, _)| *since).map(|(_, step)| step))
+}
+
+/// Returns whether `previews.max` allows this preview.
+pub(crate) fn has_room(view: &View, source: &GitSource, name: &DeploymentName) -> bool {
+    let rules = view.active_spec(&source.name).and_then(|spec| spec.preview_rules.as_deref().cloned());
+    let active = || view.list::<Preview>().filter(|preview| preview.original == source.name && !preview.has_ended);
+    active().any(|preview| preview.name == *name) || active().count() < rules.unwrap_or_default().max as usize
 }
 
 /// Returns the name for a branch's first preview: `shop--feature-x` for `feature/X`, with a hash if that is taken.

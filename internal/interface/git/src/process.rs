@@ -10,6 +10,9 @@ use tokio::process::Command;
 
 const MAX_LOG_BYTES: usize = 32 << 10;
 const MAX_LINE_CHARACTERS: usize = 300;
+/// A child shares the daemon's memory limit, so the OOM killer must prefer it. With the daemon's umask, containers that
+/// do not run as root could not read the checkout.
+const PRELUDE: &str = r#"echo 1000 2>/dev/null >/proc/self/oom_score_adj; umask 022; exec "$0" "$@""#;
 
 /// The end of a process's output. Clones share it.
 #[derive(Clone, Default)]
@@ -51,7 +54,8 @@ pub(crate) fn one_line(text: &str) -> String {
 
 /// Returns a command with none of the daemon's environment except `PATH`.
 pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new(program);
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", PRELUDE]).arg(program);
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into()));
     command
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
+use crate::apply::ApplyError;
 use crate::plan::{Listing, Target};
 use crate::process::{self, Log, one_line};
 use crate::secrets::Secrets;
@@ -26,19 +27,8 @@ const SSH_COMMAND: &str = r#"ssh -F none -i "$HOME/key" -o IdentitiesOnly=yes -o
     -o ConnectTimeout=10 -o ServerAliveInterval=15 -o GlobalKnownHostsFile=none -o UpdateHostKeys=no \
     -o "UserKnownHostsFile=\"$HOME/known_hosts\"" -o StrictHostKeyChecking=$HOST_KEY_CHECKING"#;
 
-/// Why a commit was not checked out.
-pub(crate) enum FetchError {
-    /// Another attempt may succeed.
-    Failed(String),
-    /// The commit exceeds the limits.
-    TooLarge,
-}
-
-impl From<io::Error> for FetchError {
-    fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::FileTooLarge { Self::TooLarge } else { Self::Failed(error.to_string()) }
-    }
-}
+/// These attributes could make a file many times larger than its blob.
+const ATTRIBUTES: &str = "* -ident !working-tree-encoding\n";
 
 /// A remote repository, and a directory with its credentials and checkout. Dropping it deletes the directory.
 pub(crate) struct Repository {
@@ -79,10 +69,7 @@ impl Repository {
     pub(crate) async fn generate_key(&self, comment: &str) -> io::Result<(String, String)> {
         let mut keygen = process::command("ssh-keygen");
         keygen.args(["-q", "-t", "ed25519", "-N", "", "-C", comment, "-f"]).arg(self.home.join("key"));
-        output(&mut keygen).await.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => io::Error::other("ssh is not installed; install openssh-client on every node"),
-            _ => error,
-        })?;
+        output(&mut keygen, "openssh-client").await?;
         let read = |name| tokio::fs::read_to_string(self.home.join(name));
         Ok((read("key").await?, read("key.pub").await?.trim().to_owned()))
     }
@@ -112,36 +99,52 @@ impl Repository {
         target: &mut Target,
         limits: Limits,
         log: &Log,
-    ) -> Result<(PathBuf, String), FetchError> {
+    ) -> Result<(PathBuf, String), ApplyError> {
         let root = self.home.join("checkout").join(name);
-        tokio::fs::create_dir_all(&root).await?;
+        let too_large = || ApplyError::Rejected(limits.exceeded());
+        let failed = |error| ApplyError::Interrupted(format!("cannot fetch the commit: {error}"));
+        tokio::select! {
+            fetched = self.fetch(&root, target) => fetched.map_err(failed)?,
+            () = until_larger(root.join(".git/objects/pack"), limits.bytes) => return Err(too_large()),
+            () = sleep(FETCH_TIMEOUT) => return Err(failed(io::ErrorKind::TimedOut.into())),
+        }
+        let unpacked = timeout(FETCH_TIMEOUT, self.unpack(&root, target, limits, log)).await;
+        match unpacked.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(subject) => Ok((root, subject)),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(too_large()),
+            Err(error) => Err(ApplyError::Rejected(format!("cannot check out the commit: {error}"))),
+        }
+    }
+
+    async fn fetch(&self, root: &Path, target: &Target) -> io::Result<()> {
+        tokio::fs::create_dir_all(root.join(".git/info")).await?;
+        tokio::fs::write(root.join(".git/info/attributes"), ATTRIBUTES).await?;
         let format = if target.commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
-        self.git(&root, &["init", "--quiet", "--template=", format]).await?;
+        self.git(root, &["init", "--quiet", "--template=", format]).await?;
         let branch = format!("refs/heads/{}", target.branch);
         // With `--keep`, the download is a single file, whose size is cheap to watch.
-        let fetch = ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--", &self.url, &branch];
-        tokio::select! {
-            fetched = self.git(&root, &fetch) => drop(fetched?),
-            () = until_larger(root.join(".git/objects/pack"), limits.bytes) => return Err(FetchError::TooLarge),
-            () = sleep(FETCH_TIMEOUT) => return Err(FetchError::Failed("the download timed out".to_owned())),
-        }
-        let head = self.git(&root, &["log", "-1", "--format=%H %<(120,trunc)%s", "FETCH_HEAD"]).await?;
+        self.git(root, &["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--", &self.url, &branch]).await?;
+        Ok(())
+    }
+
+    /// Writes the files of the fetched commit, and returns its subject.
+    async fn unpack(&self, root: &Path, target: &mut Target, limits: Limits, log: &Log) -> io::Result<String> {
+        let head = self.git(root, &["log", "-1", "--format=%H %<(120,trunc)%s", "FETCH_HEAD"]).await?;
         let head = String::from_utf8_lossy(&head);
         let (commit, subject) = head.split_once(' ').unwrap_or_default();
         target.commit = commit.to_owned();
         // Check the size first, because a small pack can describe a huge tree.
-        let entries = self.git(&root, &["ls-tree", "-r", "-t", "-z", "--long", "FETCH_HEAD"]).await?;
-        for submodule in limits.check(&entries).ok_or(FetchError::TooLarge)? {
+        let entries = self.git(root, &["ls-tree", "-r", "-t", "-z", "--long", "FETCH_HEAD"]).await?;
+        for submodule in limits.check(&entries).ok_or(io::ErrorKind::FileTooLarge)? {
             log.append(format!("Warning: submodules are not fetched, so {submodule} is empty\n").as_bytes());
         }
-        self.git(&root, &["checkout", "--quiet", "--detach", "FETCH_HEAD"]).await?;
-        Ok((root, one_line(subject)))
+        self.git(root, &["checkout", "--quiet", "--detach", "FETCH_HEAD"]).await?;
+        Ok(one_line(subject))
     }
 
     async fn git(&self, directory: &Path, arguments: &[&str]) -> io::Result<Vec<u8>> {
-        let mut git = process::command("sh");
-        // With the daemon's umask, containers that do not run as root could not read the files.
-        git.args(["-c", r#"umask 022 && exec git -c gc.auto=0 -c maintenance.auto=false "$@""#, "git"]);
+        let mut git = process::command("git");
+        git.args(["-c", "gc.auto=0", "-c", "maintenance.auto=false"]);
         git.args(arguments).current_dir(directory).env("HOME", &self.home).env("GIT_CEILING_DIRECTORIES", &self.home);
         git.env("HOST_KEY_CHECKING", if self.accepts_new_host { "accept-new" } else { "yes" }).envs([
             ("GIT_ALLOW_PROTOCOL", "https:http:ssh:git"),
@@ -155,11 +158,12 @@ impl Repository {
             let value = std::env::var_os(name).or_else(|| std::env::var_os(name.to_lowercase()));
             git.envs(value.map(|value| (name.to_lowercase(), value)));
         }
-        output(&mut git).await
+        output(&mut git, "git").await
     }
 }
 
-async fn output(command: &mut tokio::process::Command) -> io::Result<Vec<u8>> {
+/// Runs a program of this Debian package.
+async fn output(command: &mut tokio::process::Command, package: &str) -> io::Result<Vec<u8>> {
     let read = async |stdout: tokio::process::ChildStdout| {
         let mut output = Vec::new();
         if stdout.take(MAX_OUTPUT_BYTES + 1).read_to_end(&mut output).await? as u64 > MAX_OUTPUT_BYTES {
@@ -171,8 +175,9 @@ async fn output(command: &mut tokio::process::Command) -> io::Result<Vec<u8>> {
     let (status, output) = process::run(command, &[], &errors, read).await?;
     match status.code() {
         Some(0) => Ok(output),
-        Some(127) => Err(io::Error::other("git is not installed; install it on every node")),
-        Some(_) | None => Err(io::Error::other(explain(&errors.text()))),
+        Some(127) => Err(io::Error::other(format!("{package} is not installed; install it on every node"))),
+        Some(_) => Err(io::Error::other(explain(&errors.text()))),
+        None => Err(io::Error::other(format!("{package} ended with {status}"))),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::secrets::encrypt;
 /// How long `jaco apply` may take, including its builds.
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_hours(2);
 /// A commit is not started more often than this, in case it is the commit that makes the leaders fail.
-const MAX_ATTEMPTS: u32 = 3;
+pub(crate) const MAX_ATTEMPTS: u32 = 3;
 /// The number of runs that are kept in addition to those of the stored revisions.
 const KEPT_RUNS: usize = 3;
 

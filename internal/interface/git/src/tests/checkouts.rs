@@ -45,6 +45,28 @@ async fn a_commit_beyond_the_limits_is_rejected() {
 }
 
 #[tokio::test]
+async fn attributes_do_not_make_a_file_larger_than_its_blob() {
+    let rig = Rig::following(GitSettings::default()).await;
+    rig.sh(
+        "printf '$Id$' >version; git add -A; echo '* ident' >.gitattributes; git add .gitattributes; git commit -qm id",
+    );
+    rig.settle().await;
+    assert_eq!(rig.last_call().files["version"], "$Id$");
+}
+
+#[tokio::test]
+async fn a_commit_that_cannot_be_checked_out_is_rejected() {
+    let rig = Rig::following(GitSettings::default()).await;
+    rig.sh(
+        "git update-index --add --cacheinfo 100644,$(git hash-object version),$(printf %0300d 0); git commit -qm long",
+    );
+    rig.settle().await;
+    let run = rig.latest();
+    assert!(matches!(&run.state, GitRunState::Failed(reason) if reason.starts_with("cannot check out")), "{run:?}");
+    assert_eq!((run.attempts, rig.source().failure.as_str()), (1, ""));
+}
+
+#[tokio::test]
 async fn a_secret_file_is_not_written_through_a_link() {
     let rig = Rig::new().await;
     rig.sh("mkdir app; printf 2 >app/version; ln -s version app/.env; git add -A; git commit -qm link");
@@ -80,6 +102,7 @@ async fn jaco_gets_the_token_on_stdin_and_none_of_the_environment() {
     assert_eq!(result, Ok(()));
     assert!(log.ends_with(&format!("\nPATH\n{secret}")) && log.lines().count() == 3, "{log}");
     assert_eq!(log.matches(&secret).count(), 1);
+    assert_eq!(run("cat /proc/self/oom_score_adj").await.1, "1000\n");
     assert_eq!(run("echo 'Error: bad' >&2; exit 3").await.0, Err(ApplyError::Rejected("bad".into())));
     let no_leader = format!("echo 'Error: no leader'; exit {}", jaco_types::ErrorCode::NoLeader.exit_code());
     assert_eq!(run(&no_leader).await.0, Err(ApplyError::Interrupted("no leader".into())));

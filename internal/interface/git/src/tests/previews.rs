@@ -86,3 +86,27 @@ async fn the_previews_of_a_removed_source_get_three_more_days() {
     assert_eq!(preview.expires_at_ms, view.now_ms() + jaco_types::PreviewRules::DEFAULT_TTL_MS);
     assert_eq!(view.branch_of_preview(&preview.name), None);
 }
+
+#[tokio::test]
+async fn a_branch_that_cannot_be_fetched_is_given_up_and_delays_no_other() {
+    let rig = Rig::following(with_previews()).await;
+    rig.sh("git branch feature-b; git checkout -qb feature-a");
+    rig.commit("2");
+    rig.sh("rm .git/objects/$(git hash-object version | sed 's|..|&/|')");
+    rig.settle().await;
+    assert_eq!(deployments(&rig), ["shop", "shop--feature-b"]);
+    let run = rig.view().git_runs(&deployment_name("shop--feature-a"))[0].clone();
+    assert!(run.attempts == 3 && format!("{:?}", run.state).contains("cannot fetch"), "{run:?}");
+}
+
+#[tokio::test]
+async fn a_branch_beyond_the_limit_gets_its_preview_once_there_is_room() {
+    let rig = Rig::following(with_previews()).await;
+    rig.sh("for n in 1 2 3 4 5 6; do git branch feature-$n; done");
+    rig.settle().await;
+    let sixth = || format!("{:?}", rig.view().git_runs(&deployment_name("shop--feature-6"))[0].state);
+    assert!(sixth().contains("previews.max"), "{}", sixth());
+    rig.sh("git branch -D feature-1");
+    rig.settle().await;
+    assert_eq!(sixth(), "Applied(1)");
+}
