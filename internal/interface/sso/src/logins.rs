@@ -50,7 +50,9 @@ fn text<'a>(claims: &'a Claims, name: &str) -> Option<&'a str> {
 fn display_name(claims: &Claims) -> String {
     let email = text(claims, "email").filter(|_| rules::has_verified_email(claims));
     let names = ["preferred_username", "repository", "project_path", "sub"];
-    let name = email.or_else(|| names.iter().find_map(|name| text(claims, name))).unwrap_or_default();
+    // Users may be able to choose these names, which therefore must not look like someone else's address.
+    let other = || names.iter().find_map(|name| text(claims, name)).unwrap_or_default().replace('@', "_");
+    let name = email.map_or_else(other, str::to_owned);
     name.chars().take(64).map(|c| if c.is_ascii_alphanumeric() || "_.-@/+".contains(c) { c } else { '_' }).collect()
 }
 

@@ -39,6 +39,14 @@ async fn a_person_gets_a_token_for_twelve_hours_and_appears_in_the_audit_log() {
 }
 
 #[tokio::test]
+async fn only_a_verified_address_names_a_login() {
+    let rig = Rig::new().await;
+    let request = rig.authorize(&json!({"email_verified": false, "preferred_username": "ada@example.org"}));
+    let identity = rig.log_in(&request).await.unwrap().identity;
+    assert!(identity.as_str().starts_with("sso:corp:ada_example.org:"), "{identity}");
+}
+
+#[tokio::test]
 async fn a_job_gets_a_scoped_token_for_an_hour() {
     let rig = Rig::new().await;
     let token = rig.exchange(&rig.key.sign(&rig.job(&json!({})))).await.unwrap();
