@@ -182,7 +182,7 @@ impl<'a> Setup<'a> {
                 self.install(&checked).await?;
                 let request = InitRequest { name: profile.name.clone(), recovery_public_key, ..Default::default() };
                 let create = async |client: &Client| client.cluster_init(request, self.deadline()).await.map(drop);
-                (profile, self.enroll(first, "creating the cluster", create).await?)
+                (profile, self.enroll(first, "", "creating the cluster", create).await?)
             }
         };
         let status = self.join_all(&cluster).await?;
@@ -238,10 +238,11 @@ impl<'a> Setup<'a> {
 
     /// Joins the servers that are no nodes yet, and waits until all are ready and reach each other.
     async fn join_all(&self, cluster: &Client) -> Result<ClusterStatusResponse, Failure> {
+        let cluster_id = status_of(cluster).await?.cluster_id;
         for server in &self.new {
             let join =
                 async |client: &Client| client.node_join(join_token(cluster).await?, self.deadline()).await.map(drop);
-            self.enroll(server, "joining the cluster", join).await?;
+            self.enroll(server, &cluster_id, "joining the cluster", join).await?;
         }
         let wait = async |_, server: &Server| {
             let client = server.client().await?;
@@ -271,16 +272,22 @@ impl<'a> Setup<'a> {
         Ok(self.wait_until(first, cluster, "the cluster did not get three voters", has_voters).await?)
     }
 
-    /// Makes a server a node with `call`, unless it is one already, and waits for its daemon to restart.
+    /// Makes a server a node with `call`, unless it is in this cluster already, and waits for its daemon to restart.
     async fn enroll(
         &self,
         server: &Server,
+        cluster_id: &str,
         activity: &str,
         call: impl AsyncFnOnce(&Client) -> Result<(), UserError>,
     ) -> Result<Client, UserError> {
         let client = server.client().await?;
-        if status_of(&client).await?.initialized {
-            return Ok(client);
+        match status_of(&client).await? {
+            status if !status.initialized => {}
+            status if status.cluster_id == cluster_id => return Ok(client),
+            status => {
+                let text = format!("it already belongs to cluster {}", status.cluster_name);
+                return Err(server.error(ErrorCode::ClusterAlreadyInitialized, text));
+            }
         }
         self.steps.show(server, activity, StepState::Working);
         if let Err(error) = call(&client).await

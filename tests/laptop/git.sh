@@ -110,6 +110,7 @@ a_branch_is_followed_through_webhooks_bad_commits_and_a_new_leader() {
     power_cut "$leader"
     has_run 'three active'
     boot "$leader"
+    find_internet "$leader"
     soon has_ready_nodes 3
     prints 1 jq '[.revisions[] | select(.git_run.subject == "three")] | length' <(jaco history shop -o json)
     lacks git: jaco token list

@@ -80,6 +80,7 @@ a_server_is_added_from_a_signed_release_and_other_clusters_are_left_alone() {
     says dev-2 laptop env XDG_CONFIG_HOME=/tmp/other jaco whoami
     jaco node remove node4 >/dev/null 2>&1
     soon says uninitialized on 4 jaco cluster status
+    on 4 sh -c 'echo "data_dir: /var/lib/jaco/other # moved" >>/etc/jaco/jacod.yaml; systemctl restart jaco'
     on 4 jaco cluster init --name other >/dev/null 2>&1
     refuses 'root@d: it already belongs to cluster other' jaco node add root@d
     power_cut 4
@@ -101,6 +102,7 @@ a_context_works_with_port_7000_closed_and_a_server_down() {
     jaco context set home --no-ssh >/dev/null
     says dev jaco whoami
     boot 1
+    find_internet 1
     jaco context set home --ssh $servers >/dev/null
     soon has_ready_nodes 3
 }

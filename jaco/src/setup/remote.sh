@@ -8,7 +8,8 @@ package=$staging/jaco.deb
 
 fail() { echo "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
-is_member() { [ -e /var/lib/jaco/node/join.json ]; }
+data_dir() { sed -n "s/^data_dir: *[\"']\?\([^\"'#]*[^\"'# ]\).*/\1/p" /etc/jaco/jacod.yaml 2>/dev/null | grep . || echo /var/lib/jaco; }
+is_member() { [ -e "$(data_dir)/node/join.json" ]; }
 last_errors() { grep -iE '^E: |error|depends:|^jaco' "$staging/log" | tail -n 5 | grep . || tail -n 3 "$staging/log"; }
 
 # The output goes to a file, so that a lost connection does not abort an installation halfway.
