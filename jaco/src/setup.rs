@@ -206,14 +206,15 @@ impl<'a> Setup<'a> {
         let mut first: Option<(Client, ClusterStatusResponse)> = None;
         for server in self.servers.iter().filter(|server| server.is_member) {
             let client = server.client().await?;
-            let status = status_of(&client).await.unwrap_or_default();
+            // The daemon may still be restarting after the join of an interrupted run.
+            let failure = "it has the data of a node, but its daemon is in no cluster";
+            let status = self.wait_until(server, &client, failure, |status| status.initialized).await?;
             let is_same = first.as_ref().is_none_or(|(_, first)| first.cluster_id == status.cluster_id);
-            if !status.initialized || !is_same || !is_accepted(&status) {
-                let cluster =
-                    if status.initialized { format!("cluster {}", status.cluster_name) } else { "a cluster".into() };
+            if !is_same || !is_accepted(&status) {
                 let text = format!(
-                    "it already belongs to {cluster}, so nothing was changed; to use that cluster, run `jaco context \
+                    "it already belongs to cluster {}, so nothing was changed; to use that cluster, run `jaco context \
                      import --ssh {}`",
+                    status.cluster_name,
                     server.destination()
                 );
                 return Err(server.error(ErrorCode::ClusterAlreadyInitialized, text));

@@ -1,6 +1,6 @@
 //! Initializes and joins clusters on behalf of the API, and reports the consensus status.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use jaco_api::{Consensus, ConsensusStatus, has_quorum};
@@ -9,6 +9,8 @@ use jaco_controlplane::{JoiningMachine, SessionTable};
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_types::{ClusterMeta, UserError};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -26,6 +28,8 @@ pub(crate) struct ClusterConsensus {
     pub(crate) rebuild: CancellationToken,
     /// Canceled when this host must leave its cluster and discard its state.
     pub(crate) removed: CancellationToken,
+    /// The inits and joins in progress.
+    pub(crate) bootstraps: Mutex<JoinSet<()>>,
 }
 
 fn as_millis(duration: Duration) -> u64 {
@@ -59,9 +63,26 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
 }
 
 impl ClusterConsensus {
-    fn restart_as_node(&self) {
-        node_address::save(&self.config);
-        self.rebuild.cancel();
+    /// Runs an init or a join, and then restarts the components. This continues if the client disconnects, because the
+    /// host would otherwise have the files of a node without running as one.
+    async fn bootstrap<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, UserError>> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let (config, rebuild, (sender, receiver)) = (self.config.clone(), self.rebuild.clone(), oneshot::channel());
+        {
+            let mut tasks = self.bootstraps.lock().unwrap_or_else(PoisonError::into_inner);
+            while tasks.try_join_next().is_some() {}
+            tasks.spawn(async move {
+                let result = work.await;
+                if result.is_ok() {
+                    node_address::save(&config);
+                    rebuild.cancel();
+                }
+                sender.send(result).ok();
+            });
+        }
+        receiver.await.map_err(|error| UserError::internal("the init or join was aborted", error))?
     }
 
     fn joining_machine(&self) -> JoiningMachine {
@@ -76,16 +97,16 @@ impl Consensus for ClusterConsensus {
         actor: &'a str,
     ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>> {
         Box::pin(async move {
-            let response = self.joining_machine().init_cluster(request, actor).await?;
-            self.restart_as_node();
+            let (machine, actor) = (self.joining_machine(), actor.to_owned());
+            let response = self.bootstrap(async move { machine.init_cluster(request, &actor).await }).await?;
             Ok(v1::InitResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
     }
 
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>> {
         Box::pin(async move {
-            let response = self.joining_machine().join(request).await?;
-            self.restart_as_node();
+            let machine = self.joining_machine();
+            let response = self.bootstrap(async move { machine.join(request).await }).await?;
             Ok(v1::NodeJoinResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
     }

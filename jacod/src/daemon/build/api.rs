@@ -54,6 +54,7 @@ fn consensus(Parts { base, control_plane, .. }: &Parts) -> ClusterConsensus {
         sessions: control_plane.sessions.clone(),
         rebuild: base.rebuild.clone(),
         removed: base.removed.clone(),
+        bootstraps: Default::default(),
     }
 }
 
