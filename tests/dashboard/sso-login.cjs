@@ -15,7 +15,7 @@ async function main() {
     await page.locator("[name=password]").fill("any");
     await page.getByRole("button", { name: "Sign-in" }).click();
     await page.getByRole("button", { name: "Continue" }).click();
-    await page.getByText(/Log out|no rule lets|login failed|close this page/).waitFor();
+    await page.getByText(/Log out|no rule lets|login failed|close this page/i).waitFor();
     console.log(await page.locator("body").innerText());
   } finally {
     await browser.close();

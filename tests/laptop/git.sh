@@ -150,6 +150,7 @@ END
 }
 
 a_moved_tag_is_listed_and_deployed_on_schedule() {
+    local seen
     laptop_directory=/home/dev
     publish_web old
     echo 'services: {web: {image: "web:1"}, other: {image: "web:1"}}' | write site/compose.yaml
@@ -157,9 +158,9 @@ a_moved_tag_is_listed_and_deployed_on_schedule() {
     jaco apply site --wait >/dev/null 2>&1
     says 'up to date' jaco image outdated
     publish_web new
-    : >"$work/hub.log"
+    seen=$(wc -l <"$work/hub.log")
     says 'web:1*site/other' jaco image outdated
-    says '"HEAD /v2/library/web/manifests/1' grep -a manifests/ "$work/hub.log"
+    says '"HEAD /v2/library/web/manifests/1' sed -n "1,${seen}d; /manifests/p" "$work/hub.log"
     soon_timeout=120 soon prints new jaco exec site/web /bin/busybox cat /www/index.html
     prints old jaco exec site/other /bin/busybox cat /www/index.html
     says 'system*RESTART' jaco history site

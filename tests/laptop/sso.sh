@@ -40,12 +40,12 @@ people_and_jobs_log_in_through_a_real_provider() {
     read -ra flags < <(sed -n 's/^ *jaco login //p' "$work/sso.log")
 
     soon visit https://jaco.example.org/login >/dev/null
-    says 'sso:corp:ada@example.org:*admin*Log out*Overview' browse ada https://jaco.example.org/
-    says 'no rule lets eve@example.org log in' browse eve https://jaco.example.org/
+    says 'sso:corp:ada@example.org:*admin*Log out*Deployments' browse ada https://jaco.example.org/
+    says 'No rule lets eve@example.org log in' browse eve https://jaco.example.org/
     says 'sso:corp:bob@example.org:*(deployer of shop)' log_in bob "${flags[@]}"
     says 'bob@example.org*DEPLOYER*shop' newcomer whoami
-    exits 5 'is scoped to shop' newcomer token list
-    says 'sso:corp:bob@example.org:*sso_login' jaco audit --type sso_login
+    exits 5 'shop' newcomer stop blog
+    says 'SSO_LOGIN*sso:corp:bob@example.org:*sub=bob' jaco audit --type sso_login
 
     page docs/guides/deploying-from-ci.md
     block 'jaco sso add' https://token.actions.githubusercontent.com "$issuer --issuer-ca /shared/root.crt" | on_laptop >"$work/sso.log"

@@ -4,6 +4,8 @@ import http.client, http.server, os, socket, ssl, sys, threading, time
 
 def serve(folder, certificate, key):
     os.chdir(folder)
+    # apt takes a TLS connection that ends without close_notify for a failed download.
+    http.server.SimpleHTTPRequestHandler.protocol_version = "HTTP/1.1"
     server = http.server.ThreadingHTTPServer(("10.96.0.254", 443), http.server.SimpleHTTPRequestHandler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
