@@ -68,6 +68,8 @@ a_server_is_added_from_a_signed_release_and_other_clusters_are_left_alone() {
     new_server 4
     refuses 'no release key' jaco node add root@d --package "$releases/this"
     laptop cp /shared/this/release.pub /home/dev/.config/jaco
+    laptop sh -c 'mkdir -p /tmp/removed/jaco && cp -r .config/jaco/home /tmp/removed/jaco'
+    refuses 'keys of another cluster' laptop env XDG_CONFIG_HOME=/tmp/removed jaco cluster init --name home --ssh root@d --package /shared/this
     on 4 sh -c 'ip link add a0 up type veth peer a1; ip address add 192.168.7.1/24 dev a0'
     on 4 sh -c 'echo admin:sesame | chpasswd; echo "admin ALL=ALL" >/etc/sudoers.d/admin'
     says 'node4*READY' laptop script -qec "jaco node add admin@d --package $releases/this" /dev/null <<<sesame

@@ -8,7 +8,8 @@ host_environment=(env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:
 
 start_switch() {
     ip netns add $switch
-    outside sh -ec "ip link set lo up; ip link add br0 type bridge; ip address add $net.254/24 dev br0; ip link set br0 up"
+    # Without its own MAC address, a bridge takes that of a port, and changes it when that host is powered off.
+    outside sh -ec "ip link set lo up; ip link add br0 address 02:00:0a:60:00:fe type bridge; ip address add $net.254/24 dev br0; ip link set br0 up"
     outside sysctl -qwe net.bridge.bridge-nf-call-iptables=0 net.ipv4.tcp_tw_reuse=1
 }
 

@@ -38,13 +38,19 @@ impl Profile {
         self.public_key().is_some_and(|key| key == cluster.recovery_public_key)
     }
 
-    /// Returns the public half of the recovery key for a new cluster. A key that exists is reused, because the backups
-    /// of an earlier cluster may need it.
+    /// Returns the public half of the recovery key for a new cluster. The key of an interrupted run is reused, and
+    /// the files of an earlier cluster are left alone.
     pub fn create_key(&self) -> Result<String, UserError> {
         let (name, file) = (&self.name, self.key_file());
         if Clusters::read(&self.clusters_file)?.find_mut(name).is_some() {
+            let text = format!("context {name} already exists; choose another name with --name");
+            return Err(UserError::new(ErrorCode::Conflict, text).with("context", name));
+        }
+        if file.with_file_name("ca.crt").exists() {
+            let directory = file.with_file_name("");
             let text = format!(
-                "context {name} already exists; choose another name with --name, or run `jaco context remove {name}`"
+                "{} has the keys of another cluster; choose another name with --name, or move that directory",
+                directory.display()
             );
             return Err(UserError::new(ErrorCode::Conflict, text).with("context", name));
         }
