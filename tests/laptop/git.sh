@@ -64,7 +64,7 @@ has_run() { soon_timeout=90 soon prints "$1" latest_run '"\(.subject) \(.result)
 # release_page TEXT [DOCKERFILE_LINE]: pushes a version of shop.
 release_page() {
     echo "$1" | write index.html
-    printf 'FROM web:1\nCOPY index.html /www/\n%s\n' "${2:-}" | write Dockerfile
+    printf 'FROM web:1\nCOPY . /www/\n%s\n' "${2:-}" | write Dockerfile
     push "$1"
 }
 
@@ -82,6 +82,8 @@ a_branch_is_followed_through_webhooks_bad_commits_and_a_new_leader() {
     block 'jaco git add' git.example.org:acme/ "$net.9:" | add_source
     has_run 'one active'
     soon prints one visit https://shop.example.org/
+    jaco git sync shop --wait >/dev/null 2>&1
+    prints 1 latest_run .revision
 
     webhook_secret=$(jaco git show shop -o json | jq -r .webhook_secret)
     release_page '<b>two</b>'

@@ -119,7 +119,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let request = SetGitSourceRequest { name: name.clone(), settings: Some(settings), request_id: None };
             let text = match client.git_set(request, deadline()).await?.is_paused {
                 true => format!("Updated {name}, which is paused."),
-                false => format!("Updated {name}. To apply the current commit again, run `jaco git sync {name}`."),
+                false => {
+                    format!("Updated {name}. To apply it now, run `jaco git sync` with {name} or one of its previews.")
+                }
             };
             invocation.printer().show(&git::sentence(name, &text))
         }
@@ -149,7 +151,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Remove { name } => {
             client.git_remove(RemoveRequest { name: name.clone(), request_id: None }, deadline()).await?;
             let text =
-                format!("{name} no longer follows a branch. It keeps running, and its previews expire in 3 days.");
+                format!("{name} no longer follows a branch. Nothing was stopped, and any previews expire in 3 days.");
             invocation.printer().show(&git::sentence(name, &text))
         }
     }

@@ -59,7 +59,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 let text = format!("cannot check {}: {}", image.image, image.lookup_error);
                 (!image.lookup_error.is_empty()).then(|| UserError::new(ErrorCode::ImagePullFailed, text))
             };
-            let errors = Vec::from_iter(listed.images.iter().filter_map(failure));
+            let mut errors = Vec::from_iter(listed.images.iter().filter_map(failure));
+            errors.dedup_by(|one, other| one.message == other.message);
             invocation.printer().show(&image::outdated(listed.images, errors.is_empty()))?;
             if errors.is_empty() { Ok(()) } else { Err(Failure::Errors(errors)) }
         }

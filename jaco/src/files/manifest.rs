@@ -177,7 +177,10 @@ fn check_project(
     let errors = manifest.errors.iter_mut().map(|error| (&mut error.message, &error.details));
     let remarks = manifest.remarks.iter_mut().map(|remark| (&mut remark.message, &remark.details));
     for (message, details) in errors.chain(remarks) {
-        if let Some(name) = details.get("variable").filter(|name| environment(name).is_some()) {
+        if selection.git_source.is_some() && details.contains_key("variable") {
+            let flag = if request.is_preview { "--preview-env-file" } else { "--env-file" };
+            message.push_str(&format!("; to store that file for a Git source, run `jaco git set {flag}`"));
+        } else if let Some(name) = details.get("variable").filter(|name| environment(name).is_some()) {
             message.push_str(&format!("; it is set in this shell, so pass -e {name} to use that value"));
         }
     }

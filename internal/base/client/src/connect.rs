@@ -124,7 +124,8 @@ fn connect_error(path: &Path, error: &tonic::transport::Error) -> UserError {
 pub(crate) fn socket_error(path: &Path, error: &io::Error) -> UserError {
     let shown = path.display();
     let advice = "start jacod (systemctl start jaco, or run jacod as root if there is no such unit), select another \
-                 socket with --socket or JACO_SOCKET, or select a remote node with --server or JACO_SERVER";
+                 socket with --socket or JACO_SOCKET, or select a remote node with --server or JACO_SERVER; on a \
+                 laptop, create a context with `jaco cluster init --ssh` or `jaco context import`";
     let (code, message) = match error.kind() {
         io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("control socket {shown} does not exist; {advice}")),
         io::ErrorKind::ConnectionRefused => {

@@ -60,7 +60,10 @@ pub(crate) fn next_step(
 ) -> Result<Option<Step>, String> {
     // An empty or replaced repository must not count as one whose preview branches were all deleted.
     if !listing.contains_key(&source.branch) {
-        return Err(format!("the repository has no branch {}", source.branch));
+        return Err(format!(
+            "the repository has no branch {}; push it, or run `jaco git set {} --branch`",
+            source.branch, source.name
+        ));
     }
     let runs = lane.latest_runs(view, source);
     let deploy = |deployment: &DeploymentName, branch: &str, latest: Option<&GitRun>| {

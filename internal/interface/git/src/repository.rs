@@ -184,7 +184,8 @@ async fn output(command: &mut tokio::process::Command, package: &str) -> io::Res
 /// Condenses what `git` and `ssh` print into one line.
 fn explain(errors: &str) -> String {
     if errors.contains("Host key verification failed") {
-        return "the server's SSH host key is not the stored one; if it was replaced, run `jaco git set --known-hosts`"
+        return "the server's SSH host key is not the known one; verify the output of `ssh-keyscan`, and pass it to \
+                `jaco git add` or `jaco git set` with --known-hosts"
             .to_owned();
     }
     if errors.contains("could not read Username") {

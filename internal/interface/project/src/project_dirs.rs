@@ -88,7 +88,8 @@ impl<'a> ProjectDirs<'a> {
         let is_untracked = self.is_untracked(absolute);
         let is_reported = is_untracked && !absolute.starts_with(self.root.join(".git"));
         self.excluded.borrow_mut().extend(is_reported.then(|| absolute.to_owned()));
-        is_untracked
+        // Git's own files differ between two checkouts of one commit, which would change every build.
+        is_untracked || (self.is_confined && absolute.starts_with(self.root.join(".git")))
     }
 
     /// Returns a warning that lists the entries excluded since the last call.

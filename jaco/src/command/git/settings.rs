@@ -1,11 +1,11 @@
 //! Defines the flags that `git add` and `git set` share, and reads the files that they name.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use jaco_proto::v1::GitSettings;
 use jaco_proto::v1::git_settings::Values;
-use jaco_types::UserError;
+use jaco_types::{ErrorCode, UserError};
 
 use crate::secret::{read_file, read_value};
 
@@ -62,8 +62,16 @@ impl Settings {
         let env_files = env_files.into_iter().filter_map(|(path, local)| Some((path, local.clone()?)));
         let secret_files = self.secret_file.iter().map(|given| given.split_once('=').unwrap_or((given, given)));
         for (path, local) in env_files.chain(secret_files.map(|(path, local)| (path, local.into()))) {
-            let with_path = |error: UserError| UserError { message: format!("{path}: {}", error.message), ..error };
-            let content = read_value(Some(local), "Content").await.map_err(with_path)?;
+            let invalid = |text: String| UserError::new(ErrorCode::Usage, text);
+            if local != Path::new("-") && !local.exists() {
+                return Err(invalid(format!("the local file for {path} does not exist")));
+            }
+            let content = read_value(Some(local), "Content").await;
+            let content = content.map_err(|error| invalid(format!("{path}: {}", error.message)))?;
+            // This is what `echo "$(COMMAND)"` prints when the command fails.
+            if content.trim_ascii().is_empty() {
+                return Err(invalid(format!("{path}: the value is empty, so nothing was changed")));
+            }
             settings.secret_files.insert(path.to_owned(), content);
         }
         Ok(settings)

@@ -60,7 +60,8 @@ async fn follow(client: &Client, name: &str, after: u64, invocation: &Invocation
             }
         }
         // A new source fails until its deploy key has been added.
-        if !failure.is_empty() && started_at.elapsed() > if after == 0 { WAIT_TIMEOUT } else { POLL_TIMEOUT } {
+        let lacks_key = after == 0 && !failure.contains("has no branch");
+        if !failure.is_empty() && started_at.elapsed() > if lacks_key { WAIT_TIMEOUT } else { POLL_TIMEOUT } {
             return Err(UserError::new(ErrorCode::GitFailed, format!("cannot fetch the branch: {failure}")));
         }
         if !failure.is_empty() && failure != last_failure {

@@ -123,7 +123,8 @@ fn expired(identity: &OperatorName) -> UserError {
 }
 
 fn revoked(credential_kind: &str, identity: &OperatorName) -> UserError {
-    UserError::new(ErrorCode::TokenRevoked, format!("this {credential_kind} for {identity} has been revoked"))
+    let advice = if identity.as_str().starts_with("sso:") { "; run `jaco login` again" } else { "" };
+    UserError::new(ErrorCode::TokenRevoked, format!("this {credential_kind} for {identity} has been revoked{advice}"))
         .with("identity", identity)
 }
 

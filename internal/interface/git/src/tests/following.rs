@@ -118,7 +118,7 @@ async fn a_missing_branch_or_repository_is_reported_and_changes_nothing() {
     let rig = Rig::following(GitSettings::default()).await;
     rig.sh("git branch -m main trunk");
     rig.settle().await;
-    assert_eq!(rig.source().failure, "the repository has no branch main");
+    assert!(rig.source().failure.starts_with("the repository has no branch main;"));
     rig.sh("git branch -m trunk main; mv .git hidden");
     rig.settle().await;
     assert!(rig.source().failure.contains("repository not exported"), "{}", rig.source().failure);
