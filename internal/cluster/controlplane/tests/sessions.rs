@@ -70,6 +70,8 @@ async fn a_returning_node_is_seen_within_a_second_and_catches_up_on_the_next_str
     // by Raft's backoff.
     let next_stream = Duration::from_millis(2_400 + 300);
     let mut lab = Lab::start(3).await;
+    // Until it has applied the node records, a node has no address to connect to.
+    lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     for tenths in [150, 153, 156, 159, 162] {
         lab.isolate(3);
         tokio::time::sleep(SECOND / 10 * tenths).await;
