@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # tests/systemd/suite.sh sets the variables.
+# shellcheck shell=bash disable=SC2154,SC2016 # tests/systemd/suite.sh sets the variables, and the hosts expand the quoted ones.
 # Prepares the laptop, the servers' accounts, and the packages.
 
 make_packages() {

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154,SC2034 # tests/systemd/suite.sh sets the variables, and the fixtures read $laptop_directory.
+# shellcheck shell=bash disable=SC2154,SC2034,SC2016 # The suite shares its variables, and the hosts expand the quoted ones.
 # The cases about deploying from Git, and about new images.
 
 # add_source: runs the `jaco git add` on standard input, and adds the deploy key that it prints.

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # tests/systemd/suite.sh sets the variables.
+# shellcheck shell=bash disable=SC2154,SC2034,SC2016 # The suite shares its variables, and the hosts expand the quoted ones.
 # Stands in for the internet: Docker Hub, an ACME CA, and a Git server on the laptop's host.
 
 hub=$net.253

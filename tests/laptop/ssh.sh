@@ -8,7 +8,7 @@ a_failed_check_on_one_server_installs_nothing_on_any() {
     local other=aarch64
     [ "$arch" = x86_64 ] || other=x86_64
     exits 6 'root@d: cannot log in*No route to host' init --ssh root@a,root@d
-    refuses 'Host key verification failed' init --ssh "root@a,dev@$net.9"
+    refuses 'Host key verification failed' init --ssh root@a,dev@localhost
     on 2 mv /etc/sudoers.d/admin /root
     refuses 'admin@b: cannot become root' init --ssh root@a,admin@b
     on 2 mv /root/admin /etc/sudoers.d
@@ -40,10 +40,13 @@ interrupt() {
     wait $! || true
 }
 
+# The client of a second cluster.
+config=/home/dev/second
+second() { laptop env XDG_CONFIG_HOME=$config jaco "$@"; }
+set_up() { second cluster init --name second --package /shared/this --ssh "root@$net.6,admin@$net.7"; }
+
 an_interrupted_set_up_is_completed_by_the_same_command() {
-    local key config=/home/dev/second servers=root@$net.6,admin@$net.7
-    second() { laptop env XDG_CONFIG_HOME=$config jaco "$@"; }
-    set_up() { second cluster init --name second --package /shared/this --ssh "$servers"; }
+    local key
     new_server 6
     new_server 7
     interrupt 'installing' set_up
@@ -64,7 +67,6 @@ an_interrupted_set_up_is_completed_by_the_same_command() {
 
 # The private addresses of this server lead nowhere, so it must use its public one.
 a_server_is_added_from_a_signed_release_and_other_clusters_are_left_alone() {
-    local host
     new_server 4
     refuses 'no release key' jaco node add root@d --package "$releases/this"
     laptop cp /shared/this/release.pub /home/dev/.config/jaco

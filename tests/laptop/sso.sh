@@ -14,7 +14,8 @@ log_in() {
     newcomer login --no-browser "${@:2}" >"$work/login.log" 2>&1 &
     soon grep -q '^https' "$work/login.log" || { cat "$work/login.log"; return 1; }
     browse "$1" "$(grep '^https' "$work/login.log")" >/dev/null
-    wait $! && cat "$work/login.log" || { cat "$work/login.log"; return 1; }
+    wait $! || { cat "$work/login.log"; return 1; }
+    cat "$work/login.log"
 }
 
 start_provider() {
@@ -29,6 +30,12 @@ stop_provider() {
 }
 
 job_token() { outside curl -fks --noproxy '*' --json "$1" "$issuer/job"; }
+
+# as_job NODE_ADDRESS ID_TOKEN: logs in as the CI guide's job does.
+as_job() {
+    on_laptop <<<"export XDG_CONFIG_HOME=/nonexistent JACO_SERVER=$1 JACO_CA_FINGERPRINT=${flags[3]} ID_TOKEN=$2
+        $(block 'jaco login'); jaco whoami"
+}
 
 people_and_jobs_log_in_through_a_real_provider() {
     local issuer=https://$hub:8443 provider flags audience id_token
@@ -50,10 +57,6 @@ people_and_jobs_log_in_through_a_real_provider() {
     page docs/guides/deploying-from-ci.md
     block 'jaco sso add' https://token.actions.githubusercontent.com "$issuer --issuer-ca /shared/root.crt" | on_laptop >"$work/sso.log"
     audience=$(grep -o 'jaco:.*' "$work/sso.log")
-    as_job() {
-        on_laptop <<<"export XDG_CONFIG_HOME=/nonexistent JACO_SERVER=$1 JACO_CA_FINGERPRINT=${flags[3]} ID_TOKEN=$2
-            $(block 'jaco login'); jaco whoami"
-    }
     id_token=$(job_token "{\"aud\": \"$audience\", \"ref\": \"refs/heads/main\"}")
     says 'sso:github:acme/shop:*DEPLOYER*shop' as_job "$net.1" "$id_token"
     refuses 'already been used' as_job "$net.3" "$id_token"

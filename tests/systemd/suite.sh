@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034 # The suites read the variables.
 # Prepares a suite whose hosts run systemd, and removes the hosts when it ends. Source it from the top of the repository.
 
 here=$PWD/tests/systemd built=${JACO_BIN_DIR:-$PWD/target/debug} arch=$(uname -m) boots=0
@@ -6,6 +6,7 @@ here=$PWD/tests/systemd built=${JACO_BIN_DIR:-$PWD/target/debug} arch=$(uname -m
 next=${VERSION%.*}.$((${VERSION##*.} + 1))
 work=$(mktemp -d "${TMPDIR:-/var/tmp}/jaco-systemd.XXXXXX")
 shared=$work/shared
+# shellcheck source=/dev/null
 for part in ../projects/common hosts fixtures; do . "$here/$part.sh"; done
 trap 'exit 130' INT TERM
 # A reader of a long log may see its end only, so `finish` repeats the errors after the hosts' journals.
