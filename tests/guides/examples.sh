@@ -61,6 +61,8 @@ all_examples() {
     local example pid pids=() failures=0
     for example in "${repository:?}"/examples/*/; do
         example=$(basename "$example")
+        # The laptop suite deploys this one from Git, as the tutorial does.
+        [ "$example" != notes ] || continue
         (
             said=$(mktemp)
             trap 'test $? = 0 || tail -n 40 "$said" >&9' EXIT
