@@ -131,6 +131,7 @@ rm plain.env
 END
     page docs/guides/secret-managers.md
     says 'runs the head' on_laptop <<<"$sops $(block 'jaco git set')"
+    refuses 'the value is empty' on_laptop <<<'echo | jaco git set shop --env-file -'
     says WORD=sealed jaco exec shop/web /bin/busybox env
     says db_password on_laptop <<<"$sops $(block 'jaco secret set')"
     on_laptop <<<"$sops $(block 'exec-env' --wait --dry-run)" >/dev/null 2>&1
@@ -145,6 +146,7 @@ END
     has_run 'cart active' shop--feature-cart
     says WORD=trial jaco exec shop--feature-cart/web /bin/busybox env
     says 'deleted once the branch feature/cart is deleted' jaco status
+    says 'once the branch feature/cart is deleted' jaco git logs shop--feature-cart
     laptop git push --quiet origin :feature/cart
     prints 202 hook
     soon prints shop jaco ls -q
