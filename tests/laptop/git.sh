@@ -69,7 +69,7 @@ release_page() {
 }
 
 a_branch_is_followed_through_webhooks_bad_commits_and_a_new_leader() {
-    local sent leader
+    local sent leader before
     publish_web hello
     new_repository shop
     echo 'services: {web: {build: ., user: "1000", deploy: {replicas: 2}, environment: {WORD: "${WORD:-}"}}}' | write compose.yaml
@@ -82,8 +82,9 @@ a_branch_is_followed_through_webhooks_bad_commits_and_a_new_leader() {
     block 'jaco git add' git.example.org:acme/ "$net.9:" | add_source
     has_run 'one active'
     soon prints one visit https://shop.example.org/
+    before=$(containers shop)
     jaco git sync shop --wait >/dev/null 2>&1
-    prints 1 latest_run .revision
+    prints "$before" containers shop
 
     webhook_secret=$(jaco git show shop -o json | jq -r .webhook_secret)
     release_page '<b>two</b>'

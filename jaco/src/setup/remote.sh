@@ -10,7 +10,12 @@ fail() { echo "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
 data_dir() { sed -n "s/^data_dir: *[\"']\?\([^\"'#]*[^\"'# ]\).*/\1/p" /etc/jaco/jacod.yaml 2>/dev/null | grep . || echo /var/lib/jaco; }
 is_member() { [ -e "$(data_dir)/node/join.json" ]; }
-last_errors() { grep -iE '^E: |error|depends:|^jaco' "$staging/log" | tail -n 5 | grep . || tail -n 3 "$staging/log"; }
+
+# An error of jaco continues on indented lines, and explains those of dpkg that follow.
+last_errors() {
+    awk '/^Error: [a-z_]+: / { found = 1; print; next } found && !/^  / { exit } found' "$staging/log" | grep . ||
+        grep -iE '^E: |error|depends:|^jaco' "$staging/log" | tail -n 5 | grep . || tail -n 3 "$staging/log"
+}
 
 # The output goes to a file, so that a lost connection does not abort an installation halfway.
 apt_get() {
