@@ -50,6 +50,9 @@ pub(super) fn mark(report: &mut Report<'_>, services: &mut Services) {
         }
         _ => {}
     }
+    if report.is_compose_up {
+        note_default_rule(report, services);
+    }
     for (name, (service, _)) in services.iter_mut().filter(|_| report.is_compose_up) {
         // The node translates labels only in this mode. With this one in the spec, a change of mode replaces the container.
         if is_labeled(service) {
@@ -58,6 +61,28 @@ pub(super) fn mark(report: &mut Report<'_>, services: &mut Services) {
         let is_long_running = service.job.is_none() && service.sandbox.is_none();
         service.shares_engine =
             is_long_running && (manages_all || is_labeled(service) || service.mounts_engine_socket());
+    }
+}
+
+/// Traefik's default rule builds a host name from the project label, to which the node adds a prefix.
+fn note_default_rule(report: &mut Report<'_>, services: &Services) {
+    let all = || services.values().map(|(service, _)| service);
+    let is_traefik =
+        |service: &ServiceSpec| service.mounts_engine_socket() && service.container.image.contains("traefik");
+    let exposes_all = all().any(is_traefik) && !all().any(is_labeled);
+    let uses_default_rule = |service: &ServiceSpec| {
+        let labels = &service.container.labels;
+        let is_enabled = labels.get("traefik.enable").map(|value| value != "false");
+        let has_rule = labels.keys().any(|key| key.starts_with("traefik.") && key.ends_with(".rule"));
+        let is_selected = exposes_all || labels.keys().any(|key| key.starts_with("traefik."));
+        is_enabled.unwrap_or(is_selected) && !has_rule && !service.mounts_engine_socket()
+    };
+    if let Some((name, (_, position))) = services.iter().find(|(_, (service, _))| uses_default_rule(service)) {
+        let text = format!(
+            "Traefik's default rule names the host `{name}-jaco-DEPLOYMENT`, not `{name}-DEPLOYMENT`; to choose the host, \
+             add the label `traefik.http.routers.{name}.rule`"
+        );
+        report.note("traefik.default_rule", position, text);
     }
 }
 

@@ -3,7 +3,7 @@
 use jaco_types::{ErrorCode, label};
 
 use super::documents::{ProjectReader, with_field};
-use crate::diagnostic::{Diagnostic, Severity};
+use crate::diagnostic::{Diagnostic, INFORMATIONAL, Severity};
 use crate::merge::{BareValue, key_value, merge};
 use crate::yaml::{Node, Position, quote};
 
@@ -38,11 +38,8 @@ pub(super) fn add_services(reader: &mut ProjectReader<'_>, document: &mut Node, 
         let entries = jaco.and_then(|jaco| jaco.get("services")?.as_list()).unwrap_or_default();
         let overrides = entries.iter().find(|entry| entry.get("name").and_then(Node::as_str) == Some(&service.key));
         let steps = steps.as_list().filter(|_| !is_scaled_to_zero(&service.value, overrides)).unwrap_or_default();
-        if let Some(mount) = volume_per_replica(&service.value, overrides).filter(|_| !steps.is_empty()) {
-            let text = "a step runs once, in its own container, so it cannot prepare this volume for each replica; use \
-                        a named volume, or the service's entrypoint";
-            let warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, text).at(&mount.at);
-            reader.diagnostics.push(with_field(warning, &field));
+        if let Some(first) = steps.first() {
+            reader.diagnostics.push(with_field(unshared_volumes(&service.value, overrides, first), &field));
         }
         for (number, mut step) in (1..).zip(steps.iter().filter(|step| step.as_map().is_some()).cloned()) {
             let (name, at) = (format!("{}-pre-start-{number}", service.key), step.at.clone());
@@ -73,6 +70,23 @@ fn is_scaled_to_zero(service: &Node, overrides: Option<&Node>) -> bool {
 fn is_global(service: &Node, overrides: Option<&Node>) -> bool {
     let placement = overrides.and_then(|entry| entry.get("placement")).or_else(|| service.get("deploy")?.get("mode"));
     placement.and_then(Node::as_str) == Some("global")
+}
+
+/// Names the volumes that a step does not share with its service. The image's own volumes are unknown until it is pulled.
+fn unshared_volumes(service: &Node, overrides: Option<&Node>, step: &Node) -> Diagnostic {
+    let (severity, volume, at) = match volume_per_replica(service, overrides) {
+        Some(mount) => (Severity::Warning, "this volume for each replica", &mount.at),
+        None => (Severity::Note, "a `VOLUME` of the image that has no mount", &step.at),
+    };
+    let text = format!(
+        "a step runs once, in its own container, so it cannot prepare {volume}; use a named volume, or the service's \
+         entrypoint"
+    );
+    let mut diagnostic = Diagnostic::new(severity, ErrorCode::ValidationFailed, text).at(at);
+    if severity == Severity::Note {
+        diagnostic.details.insert(INFORMATIONAL.to_owned(), "pre_start".to_owned());
+    }
+    diagnostic
 }
 
 /// Returns a mount of which each replica has its own copy.
@@ -200,6 +214,16 @@ mod tests {
             let warning = spec_with(overrides, &format!("volumes: [{mount}], pre_start: [{{command: a}}]")).err();
             assert_eq!(warning.is_some_and(|text| text.contains("cannot prepare")), !is_shared, "{overrides} {mount}");
         }
+    }
+
+    #[test]
+    fn the_volumes_of_the_image_get_a_note() {
+        let notes = |steps| {
+            let compose = format!("name: shop\nservices: {{web: {{image: web, pre_start: {steps}}}}}");
+            let checked = check(&MapFiles::new([("compose.yaml", compose)]), &Default::default(), &Default::default());
+            checked.resolution.diagnostics.iter().filter(|one| one.to_string().contains("`VOLUME`")).count()
+        };
+        assert_eq!(["[]", "[{command: a}, {command: b}]"].map(notes), [0, 1]);
     }
 
     #[test]

@@ -51,6 +51,22 @@ fn a_program_on_the_docker_socket_manages_the_labeled_services_or_else_all() {
 }
 
 #[test]
+fn a_service_that_relies_on_traefiks_default_rule_gets_a_note() {
+    for (proxy, labels, has_note) in [
+        ("traefik:3", "", true),
+        ("traefik:3", "traefik.enable: 'false'", false),
+        ("watchtower", "", false),
+        ("mine", "traefik.enable: 'true'", true),
+        ("mine", "traefik.enable: 'true', traefik.http.routers.web.rule: 'Host(`a.test`)'", false),
+    ] {
+        let compose =
+            format!("services: {{proxy: {{image: '{proxy}', {SOCKET}}}, web: {{image: a, labels: {{{labels}}}}}}}");
+        let tags = up_with("", &compose).1;
+        assert_eq!(tags.iter().any(|tag| tag == "note:traefik.default_rule"), has_note, "{proxy} {labels}");
+    }
+}
+
+#[test]
 fn jaco_yaml_can_consent_to_privileges() {
     let compose = with_web("privileged: true\nsecurity_opt: [apparmor=docker-default]");
     assert!(lines(&super::compose(&compose).1).contains("set `allow_privileged: true` in jaco.yaml"));
