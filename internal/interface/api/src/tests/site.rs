@@ -172,6 +172,23 @@ async fn a_temporary_token_and_its_browser_session_end_when_it_expires() {
 }
 
 #[tokio::test]
+async fn the_image_page_shows_a_moved_tag() {
+    let server = TlsServer::cluster().await;
+    let client = server.client(&server.operator("root", Role::Admin)).await;
+    let browser = Browser::of(&enable_site(&server, false), &client).await;
+    let publish = |digest: &str| server.fake.tags.lock().unwrap().insert("a:1".into(), digest.into());
+    publish("sha256:a");
+    let (jaco_yaml, compose_yaml) = ("deployment: shop".into(), "services: {web: {image: 'a:1'}}".into());
+    client.apply(v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() }, Deadline::none()).await.unwrap();
+    for (digest, state) in [("sha256:a", "in use"), ("sha256:b", "update available")] {
+        publish(digest);
+        let (status, page) = browser.get("/images").await;
+        assert!(status == 200 && page.contains(state), "{page}");
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test]
 async fn commits_are_shown_as_text_and_an_unsigned_webhook_is_rejected() {
     let server = TlsServer::cluster().await;
     let guest = server.client(&server.operator("guest", Role::Viewer)).await;

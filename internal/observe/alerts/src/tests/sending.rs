@@ -208,3 +208,19 @@ async fn failed_test_shows_immediately_and_successful_test_ends_the_backoff() {
     rig.restart().await;
     assert_eq!((rig.pass(100).await.len(), failure(&rig)), (0, String::new()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_commit_sends_one_alert_across_a_change_of_leader_and_the_next_commit_resolves_it() {
+    use jaco_testkit::{git_run, git_source};
+    use jaco_types::{GitRun, GitRunState};
+    let mut rig = Rig::new(&["chat"]).await;
+    let bad = GitRun { state: GitRunState::Failed("the build failed".into()), ..git_run("shop", "") };
+    rig.cluster.write(|transaction| _ = transaction.put(git_source("shop")).put(bad.clone())).unwrap();
+    let what = "commit c0ffee12 of shop was not applied: the build failed";
+    assert_eq!(rig.pass(HOUR).await, [format!("30 chat {what}")]);
+    rig.restart().await;
+    assert_eq!(rig.pass(HOUR).await, NONE);
+    let fixed = GitRun { number: bad.number + 1, ..git_run("shop", "") };
+    rig.cluster.write(|transaction| _ = transaction.put(fixed)).unwrap();
+    assert_eq!(rig.pass(HOUR).await, [format!("7265 chat Resolved: {what}")]);
+}

@@ -362,3 +362,15 @@ fn a_restore_pauses_floating_ips_and_dns_names_but_a_recovery_does_not() {
     assert_eq!(records(&restored(&old, false).view), paused);
     assert_eq!(records(&recovered(&old, false)), (Some(ip), Some(name)));
 }
+
+#[test]
+fn a_restore_pauses_git_sources_but_a_recovery_does_not() {
+    use jaco_types::GitSource;
+    let mut old = old_cluster();
+    let keys = decrypt_data_keys(&old.view(), &old.recovery).unwrap();
+    let secrets = keys.encrypt_text::<GitSource>("shop", &"{}".to_owned().into()).unwrap();
+    old.commit(Transaction::new("test").put(GitSource { secrets, ..jaco_testkit::git_source("shop") }).clone());
+    let is_paused = |view: &View| view.get::<GitSource>("shop").unwrap().is_paused;
+    assert!(is_paused(&restored(&old, false).view));
+    assert!(!is_paused(&recovered(&old, false)));
+}
