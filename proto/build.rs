@@ -30,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/upgrades.proto",
         "jaco/v1/volumes.proto",
         "jaco/v1/watch.proto",
+        "jaco/v1/workers.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
@@ -46,6 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Use `BTreeMap`, so that maps are printed in key order. Use `Bytes` for data that is passed on unchanged: messages
     // between nodes, and records from the store.
     let builder = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
+    let builder = builder.bytes(".jaco.v1.AssignedRecord").bytes(".jaco.v1.WorkerProposal");
     // Derive no `Debug` for these requests, because they carry secrets.
     let builder = builder.skip_debug([
         ".jaco.v1.AddAlertTargetRequest",

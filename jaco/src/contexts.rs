@@ -108,7 +108,11 @@ impl Context {
             return false;
         }
         let position = |node: &NodeInfo| self.server_addrs.iter().position(|known| *known == node.grpc_address);
-        let mut nodes = Vec::from_iter(nodes.iter().filter(|node| !node.grpc_address.is_empty()));
+        let mut nodes = Vec::from_iter(
+            nodes
+                .iter()
+                .filter(|node| !node.grpc_address.is_empty() && node.role() != jaco_proto::v1::NodeRole::Worker),
+        );
         nodes.sort_by_key(|node| (node.status() != NodeState::Ready, position(node).unwrap_or(usize::MAX)));
         // Any other entry was either chosen by the user or belongs to a former node. Neither should be tried first.
         let others = self.server_addrs.iter().filter(|address| !is_node(address)).take(MAX_LEARNED_ADDRESSES);

@@ -18,6 +18,7 @@ mod files;
 mod full_screen;
 mod global;
 mod invocation;
+mod join_token;
 mod linux;
 mod live;
 mod name_completion;

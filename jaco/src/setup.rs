@@ -22,10 +22,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jaco_client::ssh::Destination;
-use jaco_client::{Client, Deadline, secrets};
+use jaco_client::{Client, Deadline};
 use jaco_proto::v1::{
-    ClusterStatusRequest, ClusterStatusResponse, InitRequest, IssueJoinTokenRequest, NodeJoinRequest, NodeState,
-    Suffrage,
+    ClusterStatusRequest, ClusterStatusResponse, InitRequest, NodeJoinRequest, NodeRole, NodeState, Suffrage,
 };
 use jaco_types::{ErrorCode, UserError};
 
@@ -38,6 +37,7 @@ pub use self::upgrade::upgrade;
 use crate::contexts::{self, ContextFile};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::join_token::Role;
 use crate::progress::StepState;
 use crate::timeouts::{BOOTSTRAP_TIMEOUT, NORMAL_TIMEOUT};
 use crate::view::init::SetUp;
@@ -77,13 +77,14 @@ pub async fn init(
 pub async fn add(
     destinations: &[Destination],
     package: &PackageFlag,
+    role: Role,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let cluster = invocation.connect().await?;
     // This fails without the permission or a quorum, before anything is installed.
-    join_token(&cluster).await?;
+    join_token(&cluster, role).await?;
     let servers = connect(destinations, invocation).await?;
-    let setup = Setup::new(&servers, package, invocation).await?;
+    let setup = Setup { role, ..Setup::new(&servers, package, invocation).await? };
     let result = setup.extend_cluster(&cluster).await;
     clean_up(&servers).await;
     let nodes = result?.nodes;
@@ -131,18 +132,17 @@ async fn status_of(client: &Client) -> Result<ClusterStatusResponse, UserError> 
 }
 
 /// Returns a join token, and the address of a node that accepts it.
-async fn join_token(cluster: &Client) -> Result<NodeJoinRequest, UserError> {
-    let secret = secrets::new_token()?;
-    let token_hash = secret.hash().to_string();
-    let request = IssueJoinTokenRequest { token_hash, ttl_ms: JOIN_TOKEN_TTL_MS, request_id: None };
-    let issued = cluster.issue_join_token(request, Deadline::after(NORMAL_TIMEOUT)).await?;
-    let token = secrets::join_token(&secret, &issued.ca_fingerprint)?;
+async fn join_token(cluster: &Client, role: Role) -> Result<NodeJoinRequest, UserError> {
+    let (ttl, deadline) = (std::time::Duration::from_millis(JOIN_TOKEN_TTL_MS), Deadline::after(NORMAL_TIMEOUT));
+    let (token, issued) = crate::join_token::issue(cluster, role, ttl, deadline).await?;
     Ok(NodeJoinRequest { peer: issued.peer_addrs.into_iter().next().unwrap_or_default(), token, ..Default::default() })
 }
 
 /// One run of `cluster init --ssh` or `node add`.
 struct Setup<'a> {
     servers: Vec<&'a Server>,
+    /// The role of the servers that join.
+    role: Role,
     /// The servers that are not nodes yet.
     new: Vec<&'a Server>,
     packages: Packages,
@@ -158,7 +158,14 @@ impl<'a> Setup<'a> {
     ) -> Result<Self, UserError> {
         let new = Vec::from_iter(servers.iter().filter(|server| !server.is_member));
         let packages = package.load(&new, invocation).await?;
-        Ok(Setup { servers: servers.iter().collect(), new, packages, steps: Steps::new(invocation), invocation })
+        Ok(Setup {
+            servers: servers.iter().collect(),
+            role: Role::Manager,
+            new,
+            packages,
+            steps: Steps::new(invocation),
+            invocation,
+        })
     }
 
     async fn create_cluster(&self, name: &str) -> Result<(Profile, ClusterStatusResponse), Failure> {
@@ -241,8 +248,9 @@ impl<'a> Setup<'a> {
     async fn join_all(&self, cluster: &Client) -> Result<ClusterStatusResponse, Failure> {
         let cluster_id = status_of(cluster).await?.cluster_id;
         for server in &self.new {
-            let join =
-                async |client: &Client| client.node_join(join_token(cluster).await?, self.deadline()).await.map(drop);
+            let join = async |client: &Client| {
+                client.node_join(join_token(cluster, self.role).await?, self.deadline()).await.map(drop)
+            };
             self.enroll(server, &cluster_id, "joining the cluster", join).await?;
         }
         let wait = async |_, server: &Server| {
@@ -267,7 +275,8 @@ impl<'a> Setup<'a> {
         let has_voters = |status: &ClusterStatusResponse| {
             let count =
                 |test: fn(&jaco_proto::v1::NodeInfo) -> bool| status.nodes.iter().filter(|own| test(own)).count();
-            count(|node| node.status() == NodeState::Ready) < 3 || count(|node| node.suffrage() == Suffrage::Voter) >= 3
+            count(|node| node.status() == NodeState::Ready && node.role() != NodeRole::Worker) < 3
+                || count(|node| node.suffrage() == Suffrage::Voter) >= 3
         };
         let Some(first) = self.servers.first() else { return Ok(status_of(cluster).await?) };
         Ok(self.wait_until(first, cluster, "the cluster did not get three voters", has_voters).await?)

@@ -7,8 +7,8 @@ use jaco_api::{Consensus, ConsensusStatus, has_quorum};
 use jaco_consensus::{ReplicatedStore, SelfCheck};
 use jaco_controlplane::{JoiningMachine, SessionTable};
 use jaco_proto::v1;
-use jaco_state::{BoxFuture, Clock, Store};
-use jaco_types::{ClusterMeta, UserError};
+use jaco_state::{BoxFuture, Clock, Leadership};
+use jaco_types::{ClusterMeta, ErrorCode, UserError};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -16,10 +16,12 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::node_address;
 use crate::node_record::local_node_record;
+use crate::node_store::NodeStore;
 
 /// This node's participation in its cluster's consensus.
 pub(crate) struct ClusterConsensus {
-    pub(crate) replicated_store: ReplicatedStore,
+    pub(crate) node: jaco_types::NodeId,
+    pub(crate) node_store: NodeStore,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
     /// The sessions (heartbeat connections) of all nodes, while this node is the leader.
@@ -85,8 +87,14 @@ impl ClusterConsensus {
         receiver.await.map_err(|error| UserError::internal("the init or join was aborted", error))?
     }
 
-    fn joining_machine(&self) -> JoiningMachine {
-        joining_machine(&self.config, &self.replicated_store, Arc::clone(&self.clock))
+    fn joining_machine(&self) -> Result<JoiningMachine, UserError> {
+        let store = self.node_store.raft().ok_or_else(|| {
+            UserError::new(
+                ErrorCode::ClusterAlreadyInitialized,
+                "this node is already a worker of a cluster; nothing was changed",
+            )
+        })?;
+        Ok(joining_machine(&self.config, store, Arc::clone(&self.clock)))
     }
 }
 
@@ -97,7 +105,7 @@ impl Consensus for ClusterConsensus {
         actor: &'a str,
     ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>> {
         Box::pin(async move {
-            let (machine, actor) = (self.joining_machine(), actor.to_owned());
+            let (machine, actor) = (self.joining_machine()?, actor.to_owned());
             let response = self.bootstrap(async move { machine.init_cluster(request, &actor).await }).await?;
             Ok(v1::InitResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
@@ -105,7 +113,7 @@ impl Consensus for ClusterConsensus {
 
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>> {
         Box::pin(async move {
-            let machine = self.joining_machine();
+            let machine = self.joining_machine()?;
             let response = self.bootstrap(async move { machine.join(request).await }).await?;
             Ok(v1::NodeJoinResponse { address_note: node_address::selection_note(&self.config), ..response })
         })
@@ -116,11 +124,11 @@ impl Consensus for ClusterConsensus {
     }
 
     fn since_quorum_contact(&self) -> Duration {
-        self.replicated_store.since_quorum_contact()
+        self.node_store.since_quorum_contact()
     }
 
     fn cloned_from(&self) -> Option<String> {
-        let SelfCheck::Cloned { original } = self.replicated_store.self_check().borrow().clone() else { return None };
+        let SelfCheck::Cloned { original } = self.node_store.self_check().borrow().clone() else { return None };
         Some(original)
     }
 
@@ -128,16 +136,25 @@ impl Consensus for ClusterConsensus {
         self.removed.cancel();
     }
 
+    fn is_worker(&self) -> bool {
+        self.node_store.worker().is_some()
+    }
+
     fn status(&self) -> ConsensusStatus {
-        let status = self.replicated_store.status();
-        let leadership = self.replicated_store.leadership();
+        let leadership = self.node_store.shared().leadership();
+        let quorum = has_quorum(leadership, self.since_quorum_contact());
+        let Some(raft) = self.node_store.raft() else {
+            let leader =
+                if let Leadership::Follower { leader } = leadership { leader.filter(|_| quorum) } else { None };
+            return ConsensusStatus { leader, index: self.node_store.view().index(), quorum, ..Default::default() };
+        };
+        let status = raft.status();
         let now = self.sessions.now();
         let now_ms = self.clock.now_ms();
         let last_seen = |seen_at: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(seen_at)));
-        let quorum = has_quorum(leadership, self.since_quorum_contact());
-        let mut findings = self.replicated_store.self_check_findings();
-        let local_finding = self.replicated_store.self_check().borrow().finding();
-        findings.extend(local_finding.map(|finding| (self.replicated_store.node_id(), finding)));
+        let mut findings = raft.self_check_findings();
+        let local_finding = raft.self_check().borrow().finding();
+        findings.extend(local_finding.map(|finding| (self.node, finding)));
         ConsensusStatus {
             // Report no leader without a quorum, even if Raft still has one.
             leader: if quorum { status.leader } else { None },

@@ -3,7 +3,7 @@
 //! This is the composition root: it knows all components and contains no logic of its own.
 //!
 //! The process runs in *cycles*. A cycle builds all components, runs them, and stops them. The first cycle starts with
-//! the process. A new one starts when the node is initialized, joins a cluster, is removed, or turns out to be a clone
+//! the process. A new one starts when the node is initialized, joins a cluster, changes its role, is removed, or turns out to be a clone
 //! (a second host with a node's identity) or restored from a disk snapshot. A component's cluster therefore never
 //! changes while it runs: a cycle either has [`parts::ClusterParts`] or it does not.
 //!
@@ -71,6 +71,10 @@ async fn run_cycles(process: &mut Process) -> anyhow::Result<()> {
         match run_cycle(process).await? {
             CycleEnd::Stop { .. } => return Ok(()),
             CycleEnd::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
+            CycleEnd::RoleChanged(view) => {
+                tracing::info!("this node was promoted or demoted; restarting all components");
+                crate::role::switch(&process.config.data_dir, &view)?;
+            }
             CycleEnd::CheckFailed { cluster_id } => stop_after_failed_check(&process.config, &cluster_id).await,
             CycleEnd::Removed { cluster_id } => leave_cluster(process, &cluster_id).await?,
         }

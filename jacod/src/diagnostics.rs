@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_api::Diagnostics;
-use jaco_consensus::{ReplicatedStore, Status};
+use jaco_consensus::Status;
 use jaco_proto::v1::{DiagnosticFile, Loop};
 use jaco_runtime::engine::{Container, EngineVersion};
 use jaco_runtime::{DockerEngine, Engine, EngineError};
-use jaco_state::{BoxFuture, Clock, Store, View};
+use jaco_state::{BoxFuture, Clock, View};
 use jaco_task::Supervisor;
 use jaco_types::{ClusterMeta, UserError, label};
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 /// The components whose state operators can inspect.
 pub(crate) struct NodeDiagnostics {
     pub(crate) config: Config,
-    pub(crate) replicated_store: ReplicatedStore,
+    pub(crate) node_store: crate::node_store::NodeStore,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) applies: ApplyDuration,
     pub(crate) logging: Arc<Logging>,
@@ -99,7 +99,7 @@ impl Diagnostics for NodeDiagnostics {
 
     fn collect(&self) -> BoxFuture<'_, Vec<DiagnosticFile>> {
         Box::pin(async {
-            let view = self.replicated_store.view();
+            let view = self.node_store.view();
             let config = view.cluster().map_or_else(|| self.config.clone(), |cluster| self.config.in_cluster(cluster));
             let metrics =
                 self.metrics.text().await.unwrap_or_else(|error| format!("cannot encode the metrics: {error}\n"));
@@ -112,7 +112,10 @@ impl Diagnostics for NodeDiagnostics {
                 json_file("host.json", &host(&self.config.data_dir)),
                 file("log.jsonl", self.logging.recent().text()),
                 file("metrics.txt", metrics.into_bytes()),
-                json_file("raft.json", &raft(&self.replicated_store.status())),
+                json_file(
+                    "raft.json",
+                    &self.node_store.raft().map_or_else(|| json!({}), |store| raft(&store.status())),
+                ),
                 json_file("store.json", &store(&view)),
             ]
         })

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::Encryption;
 use jaco_image_store::{
     BlobRequest, BlobStream, Cleanup, Cluster, Digest, Images, Login, Options, Repository, Upstream,
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::files::spawn_woken;
+use crate::node_store::NodeStore;
 use crate::other_nodes::OtherDaemons;
 use crate::runtime::StoredSpecs;
 
@@ -33,7 +33,7 @@ const REGISTRY_SETTINGS_TTL: Duration = Duration::from_secs(10);
 
 struct ClusterAccess {
     peers: OtherDaemons,
-    replicated_store: ReplicatedStore,
+    node_store: NodeStore,
     credentials: Option<StoredSpecs>,
     engine: Arc<DockerEngine>,
     registries: Mutex<Option<(Instant, Registries)>>,
@@ -63,7 +63,7 @@ impl Cluster for ClusterAccess {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        self.replicated_store.status().voters
+        self.node_store.raft().map(|raft| raft.status().voters).unwrap_or_default()
     }
 
     fn upstream<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Upstream>> {
@@ -92,15 +92,15 @@ pub(crate) struct Outbound {
 
 pub(crate) fn build(
     config: &Config,
-    replicated_store: &ReplicatedStore,
+    (node, node_store): (NodeId, &NodeStore),
     clock: &Arc<dyn Clock>,
     Outbound { peers, proxies }: Outbound,
     encryption: Option<Encryption>,
 ) -> Arc<Images> {
-    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
+    let store = node_store.shared();
     let access = ClusterAccess {
         peers,
-        replicated_store: replicated_store.clone(),
+        node_store: node_store.clone(),
         credentials: encryption.map(|encryption| StoredSpecs { store: Arc::clone(&store), encryption }),
         engine: config.engine(),
         registries: Mutex::default(),
@@ -111,7 +111,7 @@ pub(crate) fn build(
         low_disk_percent: LOW_DISK_PERCENT,
         certs_d: "/etc/docker/certs.d".into(),
         proxies,
-        node: replicated_store.node_id(),
+        node,
         store,
         clock: Arc::clone(clock),
         cluster: Arc::new(access),

@@ -10,12 +10,12 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use jaco_consensus::{Observer, ReplicatedStore};
+use jaco_consensus::Observer;
 use jaco_controlplane::Scheduling;
 use jaco_data_plane::DataPlane;
 use jaco_problems::{ProblemDetector, Selection};
 use jaco_runtime::Runtime;
-use jaco_state::{Clock, Store, SystemClock};
+use jaco_state::{Clock, SystemClock};
 use jaco_task::{Supervisor, TaskContext};
 use jaco_types::{ReplicaObserved, ReplicaState};
 use prometheus_client::collector::Collector;
@@ -28,6 +28,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+
+use crate::node_store::NodeStore;
 
 mod backups;
 mod cluster;
@@ -85,7 +87,8 @@ impl ApplyDuration {
 
 /// The components that the metrics are read from.
 pub(crate) struct Sources {
-    pub(crate) replicated_store: ReplicatedStore,
+    pub(crate) node: jaco_types::NodeId,
+    pub(crate) node_store: NodeStore,
     pub(crate) scheduling: Scheduling,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) data_plane: Arc<DataPlane>,
@@ -108,7 +111,8 @@ pub(crate) struct Metrics {
     runtime: Arc<Runtime>,
     data_plane: Arc<DataPlane>,
     detector: Arc<ProblemDetector>,
-    replicated_store: ReplicatedStore,
+    node: jaco_types::NodeId,
+    node_store: NodeStore,
     pub(crate) replicas: ReplicaScraper,
 }
 
@@ -131,10 +135,10 @@ impl Metrics {
             sources.revocations.0.clone(),
         );
         let (ready, detector) = (Arc::clone(&sources.ready), Arc::clone(&sources.detector));
-        let (runtime, replicated_store) = (Arc::clone(&sources.runtime), sources.replicated_store.clone());
+        let (node, runtime, node_store) = (sources.node, Arc::clone(&sources.runtime), sources.node_store.clone());
         let data_plane = Arc::clone(&sources.data_plane);
         registry.register_collector(Box::new(ComponentMetrics(sources)));
-        Metrics { registry, ready, runtime, data_plane, detector, replicated_store, replicas: ReplicaScraper::new() }
+        Metrics { registry, ready, runtime, data_plane, detector, node, node_store, replicas: ReplicaScraper::new() }
     }
 
     /// Serves requests on the listener until `context` stops.
@@ -176,15 +180,14 @@ impl Metrics {
     pub(crate) async fn text(&self) -> Result<String, std::fmt::Error> {
         let usage = tokio::time::timeout(USAGE_TIMEOUT, self.runtime.usage()).await.unwrap_or_default();
         let mut measured = Registry::with_prefix("jaco");
-        measured.register_collector(Box::new(usage::UsageCollector::new(
-            &usage,
-            &self.replicated_store.view(),
-            self.replicated_store.node_id(),
-        )));
-        let findings = self.detector.detect(&self.replicated_store.view(), Selection::default()).await;
-        measured.register_collector(Box::new(problems::Problems(findings.into_visible().collect())));
-        let volumes = self.detector.replicated_volumes(&self.replicated_store.view()).await;
-        measured.register_collector(Box::new(replication::ReplicatedVolumes(volumes)));
+        measured.register_collector(Box::new(usage::UsageCollector::new(&usage, &self.node_store.view(), self.node)));
+        // A worker sees too little of the cluster to detect its problems.
+        if self.node_store.raft().is_some() {
+            let findings = self.detector.detect(&self.node_store.view(), Selection::default()).await;
+            measured.register_collector(Box::new(problems::Problems(findings.into_visible().collect())));
+            let volumes = self.detector.replicated_volumes(&self.node_store.view()).await;
+            measured.register_collector(Box::new(replication::ReplicatedVolumes(volumes)));
+        }
         self.data_plane.refresh_stats().await;
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;
@@ -242,7 +245,7 @@ impl Collector for ComponentMetrics {
             "Replaced data plane processes that still have connections",
             draining,
         )?;
-        let view = self.0.replicated_store.view();
+        let view = self.0.node_store.view();
         let now_ms = SystemClock::new().now_ms();
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;
         cluster::encode(&mut encoder, &view, &self.0.version)?;
@@ -279,12 +282,12 @@ fn gauges(
 
 impl ComponentMetrics {
     fn consensus(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let status = self.0.replicated_store.status();
+        let has_quorum = self.0.node_store.since_quorum_contact() <= jaco_api::PARTITION_TIMEOUT;
+        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a quorum", has_quorum.into())?;
+        let Some(status) = self.0.node_store.raft().map(|raft| raft.status()) else { return Ok(()) };
         gauge(encoder, "raft_applied_index", "Last Raft log index applied on this node", status.applied_index)?;
         gauge(encoder, "raft_term", "Current Raft term", status.term)?;
         gauge(encoder, "raft_is_leader", "1 while this node is the leader", u64::from(status.is_leader))?;
-        let has_quorum = self.0.replicated_store.since_quorum_contact() <= jaco_api::PARTITION_TIMEOUT;
-        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a quorum", has_quorum.into())?;
         gauge(encoder, "store_bytes", "Total size of all records in the cluster state", status.store.bytes)?;
         gauge(encoder, "store_quota_bytes", "Cluster state size at which an apply is rejected", status.store.quota)?;
         let stats = self.0.scheduling.stats();
@@ -299,7 +302,7 @@ impl ComponentMetrics {
     }
 
     fn replicas(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let view = self.0.replicated_store.view();
+        let view = self.0.node_store.view();
         let mut family = encoder.encode_descriptor("replica_state", "Replicas by state", None, MetricType::Gauge)?;
         for state in ReplicaState::ALL {
             let count = view.list::<ReplicaObserved>().filter(|observed| observed.state == *state).count();

@@ -22,12 +22,28 @@ pub(crate) struct LocalNetwork {
     pub(crate) node: NodeId,
 }
 
+/// Sends a worker's address requests to the leader.
+pub(crate) struct LeaderAllocator(pub(crate) jaco_workers::WorkerStore);
+
+impl jaco_network::AddressAllocator for LeaderAllocator {
+    fn change(&self, request: v1::AddressRequest) -> BoxFuture<'_, Result<(), UserError>> {
+        Box::pin(async move { self.0.call_leader(request).await.map(drop) })
+    }
+}
+
 impl NodeNetwork for LocalNetwork {
+    fn change_addresses(&self, worker: NodeId, request: v1::AddressRequest) -> BoxFuture<'_, Result<(), UserError>> {
+        Box::pin(jaco_network::change_addresses(&*self.store, worker, request))
+    }
+
     fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
         Box::pin(async move {
             let check = self.discovery.check_mesh(quick).await?;
             let view = self.store.view();
-            let peers = view.list::<Node>().filter(|node| node.id != self.node);
+            // A worker has no tunnel to some of the nodes that it knows.
+            let is_peer =
+                |node: &Node| view.worker(self.node).is_none() || view.on_node::<MeshPeer>(node.id).next().is_some();
+            let peers = view.list::<Node>().filter(|node| node.id != self.node && is_peer(node));
             let mut paths: Vec<_> = peers.map(|node| path(&view, node, check.responded.get(&node.id))).collect();
             paths.sort_by(|a, b| a.hostname.cmp(&b.hostname));
             let device = match check.device {

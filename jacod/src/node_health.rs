@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use jaco_consensus::ReplicatedStore;
 use jaco_logs::Logs;
 use jaco_problems::Sources;
 use jaco_proto::v1;
@@ -21,7 +20,7 @@ pub(crate) struct NodeSources {
     pub(crate) runtime: std::sync::Arc<jaco_runtime::Runtime>,
     pub(crate) logs: Logs,
     pub(crate) sandboxes: Option<jaco_sandboxes::Sandboxes>,
-    pub(crate) replicated_store: ReplicatedStore,
+    pub(crate) node_store: crate::node_store::NodeStore,
     pub(crate) peers: OtherDaemons,
 }
 
@@ -40,7 +39,7 @@ impl Sources for NodeSources {
     }
 
     fn no_quorum_for(&self) -> Option<Duration> {
-        let since_quorum = self.replicated_store.since_quorum_contact();
+        let since_quorum = self.node_store.since_quorum_contact();
         (since_quorum > jaco_api::PARTITION_TIMEOUT).then_some(since_quorum)
     }
 }

@@ -24,6 +24,9 @@ pub(crate) fn local_node_record(config: &Config, id: NodeId, now_ms: u64) -> Nod
         architecture: String::new(),
         public_addresses: Default::default(),
         cordoned: false,
+        role: Default::default(),
+        is_demoting: false,
+        has_ingress: false,
         resources: Default::default(),
     }
 }

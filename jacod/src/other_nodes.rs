@@ -13,6 +13,8 @@ use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, Node, UserError};
 
+pub(crate) use self::streams::VolumePeers;
+
 /// The client is `None` until this node is part of a cluster.
 #[derive(Clone)]
 pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);

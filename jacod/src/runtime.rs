@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{Encryption, HostSampler};
 use jaco_runtime::engine::RegistryAuth;
 use jaco_runtime::{Counters, LeaseHandle, Options as RuntimeOptions, Runtime, SpecDecryptor};
 use jaco_state::Store;
 use jaco_types::secret::SecretText;
-use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, RegistryCredential, Secret};
+use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, RegistryCredential, Secret};
 
 use crate::config::Config;
 use crate::stored_logs::LocalLogs;
@@ -25,15 +24,13 @@ pub(crate) struct OnDisk {
 /// Builds the runtime for the configured Docker daemon.
 pub(crate) fn build(
     config: &Config,
-    replicated_store: &ReplicatedStore,
+    (node, store): (NodeId, Arc<dyn Store>),
     traffic: ClusterTraffic,
     lease: LeaseHandle,
     encryption: Option<Encryption>,
     OnDisk { files, images, logs }: OnDisk,
 ) -> Runtime {
-    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
-    let mut options =
-        RuntimeOptions::new(config.engine(), Arc::clone(&store), traffic.discovery.clone(), replicated_store.node_id());
+    let mut options = RuntimeOptions::new(config.engine(), Arc::clone(&store), traffic.discovery.clone(), node);
     if let Some(encryption) = encryption {
         options.specs = Arc::new(StoredSpecs { store, encryption });
     }

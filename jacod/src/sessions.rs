@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{
     HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, trusted_ca_fingerprints,
 };
@@ -16,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{Config, interfaces, public_interfaces};
 use crate::demand::DemandMeter;
 use crate::node_record::local_node_record;
+use crate::node_store::NodeStore;
 use crate::trust::Trust;
 
 /// A node with many containers has many interfaces, so they are not listed for every heartbeat.
@@ -23,7 +23,8 @@ const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Collects the data that this node reports to the leader.
 pub(crate) struct NodeReporter {
-    replicated_store: ReplicatedStore,
+    node_store: NodeStore,
+    record: jaco_identity::JoinRecord,
     meter: Arc<DemandMeter>,
     config: Config,
     host: HostSampler,
@@ -36,16 +37,12 @@ pub(crate) struct NodeReporter {
 }
 
 impl NodeReporter {
-    pub(crate) fn new(
-        replicated_store: ReplicatedStore,
-        meter: Arc<DemandMeter>,
-        config: Config,
-        trust: &Trust,
-    ) -> Self {
+    pub(crate) fn new(node_store: NodeStore, meter: Arc<DemandMeter>, config: Config, trust: &Trust) -> Self {
         let host = HostSampler::new(config.node_status_interval);
         let (credential, authorities) = (Arc::clone(&trust.credential), Arc::clone(&trust.authorities));
         NodeReporter {
-            replicated_store,
+            node_store,
+            record: trust.record.clone(),
             meter,
             config,
             host,
@@ -60,12 +57,12 @@ impl NodeReporter {
 
 impl SessionSource for NodeReporter {
     fn identity(&self) -> SessionIdentity {
-        let local_node = local_node_record(&self.config, self.replicated_store.node_id(), 0);
+        let local_node = local_node_record(&self.config, self.record.node_id, 0);
         let (nano_cpus, memory_bytes) = HostSampler::capacity();
         SessionIdentity {
-            incarnation: self.replicated_store.incarnation(),
+            incarnation: self.record.incarnation,
             version: local_node.version,
-            feature_level: self.replicated_store.feature_level(),
+            feature_level: self.config.feature_level,
             address: local_node.address,
             grpc_address: local_node.grpc_address,
             cluster_address: local_node.cluster_address,
@@ -81,9 +78,9 @@ impl SessionSource for NodeReporter {
     fn sample(&self) -> NodeSample {
         let (cpu, memory) =
             self.host.sample().inspect(|(cpu, memory)| self.meter.record_utilization(cpu.max(*memory))).unzip();
-        let log = self.replicated_store.status().log;
-        let sync = self.syncs.sample(&log);
-        let (disk_full, disk_hung) = (log.disk_full, self.hangs.is_disk_hung());
+        let log = self.node_store.raft().map(|raft| raft.status().log);
+        let sync = log.as_ref().map(|log| self.syncs.sample(log)).unwrap_or_default();
+        let (disk_full, disk_hung) = (log.is_some_and(|log| log.disk_full), self.hangs.is_disk_hung());
         NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full, disk_hung }
     }
 
@@ -111,13 +108,14 @@ impl SessionSource for NodeReporter {
 /// node's removal.
 pub(crate) struct SessionReceiver {
     pub(crate) lease: LeaseHandle,
-    pub(crate) replicated_store: ReplicatedStore,
+    pub(crate) node_store: NodeStore,
     pub(crate) removed: CancellationToken,
+    pub(crate) role_changed: CancellationToken,
 }
 
 impl SessionEvents for SessionReceiver {
     fn confirmed(&self) {
-        self.replicated_store.record_quorum_contact();
+        self.node_store.record_quorum_contact();
     }
 
     fn lease(&self, lease: Lease) {
@@ -126,5 +124,15 @@ impl SessionEvents for SessionReceiver {
 
     fn removed(&self) {
         self.removed.cancel();
+    }
+
+    fn connected(&self, leader: jaco_types::NodeId, address: &str) {
+        if let Some(store) = self.node_store.worker() {
+            store.follow(jaco_workers::Leader { node: leader, address: address.to_owned() });
+        }
+    }
+
+    fn role_changed(&self) {
+        self.role_changed.cancel();
     }
 }

@@ -21,6 +21,7 @@ pub(crate) const AUTHORITY: &str = "certificate-authority";
 pub(crate) const ALERTS: &str = "alerts";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DEMAND: &str = "demand";
+pub(crate) const DISPATCHER: &str = "dispatcher";
 pub(crate) const FAILED_REQUESTS: &str = "failed-requests";
 pub(crate) const FAILOVER: &str = "failover";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
@@ -74,5 +75,5 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     // The leader leaves a floating IP on this node as long as it sends heartbeats, so it must be renewed until then.
     &[FAILOVER, crate::replication::REPLICATION],
     // All other tasks need the connections between nodes and the store.
-    &[UNUSED_CONNECTIONS, SESSION, NODE_PORT, STORE],
+    &[UNUSED_CONNECTIONS, SESSION, DISPATCHER, NODE_PORT, STORE],
 ];

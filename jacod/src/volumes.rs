@@ -192,6 +192,10 @@ impl Staged for LocalStaged {
         Box::pin(self.0.pack())
     }
 
+    fn unpack<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
+        Box::pin(self.0.unpack(archive))
+    }
+
     fn discard(self: Box<Self>) -> Call<'static, ()> {
         Box::pin(self.0.discard())
     }

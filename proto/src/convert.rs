@@ -1,6 +1,6 @@
 //! Converts domain types to and from their wire form.
 
-use jaco_types::{DeploymentStatus, NodeState, ReplicaState, Role};
+use jaco_types::{DeploymentStatus, NodeRole, NodeState, ReplicaState, Role};
 
 use crate::v1;
 
@@ -38,6 +38,7 @@ enums! {
     ReplicaState <-> v1::ReplicaState { Pending, Pulling, Running, Degraded, Updating, Failed, Stopped, Completed }
     DeploymentStatus <-> v1::DeploymentStatus { Pending, Active }
     NodeState <-> v1::NodeState { Joining, Ready, IsolationUnavailable, DrainTimeout, Draining, Unreachable, Down }
+    NodeRole <-> v1::NodeRole { Manager, Worker }
     Role <-> v1::Role { Sandbox, Viewer, Deployer, Admin }
 }
 

@@ -29,10 +29,13 @@ macro_rules! internal_requests {
 
 internal_requests! {
     Admit(JoinRequest) -> JoinResponse;
+    Assignment(AssignmentRequest) -> AssignmentUpdate;
     BackupPart(PartOrder) -> PartAnswer;
     Build(NodeBuildRequest) -> BuildEvent;
     BuilderStatus(BuilderStatusRequest) -> BuilderStatusResponse;
     BuiltImage(BuiltImageRequest) -> BuiltImageResponse;
+    ChangeAddresses(AddressRequest) -> AddressResponse;
+    CommitMove(CommitMoveRequest) -> CommitMoveResponse;
     CommandVolume(NodeVolumeRequest) -> VolumeEvent;
     ComposeVolumes(ComposeVolumesRequest) -> ComposeVolumesResponse;
     ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;
@@ -46,11 +49,13 @@ internal_requests! {
     MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
     NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
     OfferSandbox(OfferSandboxRequest) -> OfferSandboxResponse;
+    Propose(WorkerProposal) -> ProposalOutcome;
     PruneImages(PruneImagesRequest) -> PrunedImages;
     PurgeLogs(PurgeLogsRequest) -> PurgedLogs;
     ReadBlob(BlobPiece) -> BlobPiece;
     ReadHistory(NodeHistoryRequest) -> NodeHistory;
     ReadImageBlob(ImageBlobRequest) -> ImagePiece;
+    ReadIndex(ReadIndexRequest) -> ReadIndexResponse;
     ProbeReplication(ProbeReplicationRequest) -> ProbeReplicationResponse;
     PollGit(PollGitRequest) -> PollGitResponse;
     ReadGitLog(LiveGitLogRequest) -> LiveGitLog;
@@ -59,6 +64,7 @@ internal_requests! {
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
     Relocate(RelocateRequest) -> RelocateResponse;
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
+    ReportUpgrade(UpgradeReport) -> UpgradeStepResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
     RunBackupTask(BackupTaskRequest) -> BackupEvent;
     SearchLogs(NodeLogSearch) -> LogsResponse;

@@ -5,6 +5,7 @@ mod join;
 mod label;
 mod reboot;
 mod remove;
+mod role;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use super::{SHORT_TIMEOUT, WAIT_TIMEOUT};
 use crate::confirmation::Countdown;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::join_token::Role;
 use crate::view::facts::{Cordoned, NamedNode};
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{NodeList, Uncordoned};
@@ -35,6 +37,9 @@ pub enum Command {
         servers: Vec<jaco_client::ssh::Destination>,
         #[command(flatten)]
         package: crate::setup::PackageFlag,
+        /// The role of the new nodes.
+        #[arg(long, value_enum, default_value_t)]
+        role: Role,
     },
     /// Create a token that allows one node to join.
     IssueJoinToken {
@@ -44,6 +49,9 @@ pub enum Command {
         /// Also print the cluster CA certificate.
         #[arg(long)]
         show_ca: bool,
+        /// The role of the node that joins.
+        #[arg(long, value_enum, default_value_t)]
+        role: Role,
     },
     /// Join this node to a cluster. Pass the join token with --token-file, JACO_JOIN_TOKEN or --token.
     Join(JoinArguments),
@@ -83,6 +91,24 @@ pub enum Command {
         /// Accepted for symmetry with drain; has no effect.
         #[arg(long)]
         no_wait: bool,
+    },
+    /// Make a worker a manager, which holds the cluster state and all keys.
+    Promote {
+        /// The node.
+        hostname: String,
+    },
+    /// Make a manager a worker, which receives only what its own replicas need.
+    Demote {
+        /// The node.
+        hostname: String,
+    },
+    /// Set whether a worker serves the routes, for which it receives the TLS keys.
+    Ingress {
+        /// The node.
+        hostname: String,
+        /// The new setting.
+        #[arg(value_enum)]
+        setting: role::Switch,
     },
     /// Drain and reboot nodes, one at a time.
     Reboot(reboot::Arguments),
@@ -152,8 +178,10 @@ impl Level {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
-        Command::Add { servers, package } => Box::pin(crate::setup::add(servers, package, invocation)).await,
-        Command::IssueJoinToken { ttl, show_ca } => join::issue_token(*ttl, *show_ca, invocation).await,
+        Command::Add { servers, package, role } => {
+            Box::pin(crate::setup::add(servers, package, *role, invocation)).await
+        }
+        Command::IssueJoinToken { ttl, show_ca, role } => join::issue_token(*ttl, *role, *show_ca, invocation).await,
         Command::Join(arguments) => join::run(arguments, invocation).await,
         Command::List => {
             let response =
@@ -185,6 +213,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT_TIMEOUT)).await?;
             invocation.printer().show(&Uncordoned { hostname: response.hostname, schedulable: true })
         }
+        Command::Promote { hostname } => role::promote(hostname, invocation).await,
+        Command::Demote { hostname } => role::demote(hostname, invocation).await,
+        Command::Ingress { hostname, setting } => role::set_ingress(hostname, *setting, invocation).await,
         Command::Reboot(arguments) => reboot::run(arguments, invocation).await,
         Command::Label { hostname, changes } => label::run(hostname, changes, invocation).await,
         Command::Remove { hostname, force, no_wait } => {

@@ -28,6 +28,8 @@ pub(super) enum CycleEnd {
     },
     /// The node was initialized or joined a cluster.
     Rebuild,
+    /// The node was promoted or demoted. Has its last view.
+    RoleChanged(jaco_state::View),
     /// The node was running, and then turned out to be a clone or restored from a snapshot.
     CheckFailed {
         /// The cluster's UUID.
@@ -70,10 +72,13 @@ impl Cycle {
             tasks::work::start(&self.parts);
             return std::future::pending().await;
         };
-        let Base { config, replicated_store, .. } = &self.parts.base;
-        let mut checks = replicated_store.self_check();
+        let Base { config, node_store, .. } = &self.parts.base;
+        let mut checks = node_store.self_check();
         let cluster_id = cluster.trust.record.cluster_id.clone();
         if let Some(first) = startup_check::until_cleared(&mut checks, config, &cluster_id).await {
+            if let Some(raft) = node_store.raft() {
+                crate::role::finish_promotion(&config.data_dir, raft).await;
+            }
             tasks::work::start(&self.parts);
             startup_check::until(&mut checks, |now| now.must_stop_workloads(&first)).await;
         }
@@ -84,11 +89,10 @@ impl Cycle {
     /// response is older than one given before a restart. Without a quorum, the API opens anyway, with a warning. The
     /// daemon is ready once the API responds.
     async fn open_api(&self) {
-        let Base { config, replicated_store, .. } = &self.parts.base;
+        let Base { config, node_store, .. } = &self.parts.base;
         let caught_up = async {
-            let check =
-                startup_check::until(&mut replicated_store.self_check(), |check| *check != SelfCheck::Pending).await;
-            if matches!(check, SelfCheck::Cloned { .. }) { Ok(()) } else { replicated_store.ready().await.map(drop) }
+            let check = startup_check::until(&mut node_store.self_check(), |check| *check != SelfCheck::Pending).await;
+            if matches!(check, SelfCheck::Cloned { .. }) { Ok(()) } else { node_store.ready().await.map(drop) }
         };
         match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
             Ok(Ok(())) => {}
@@ -122,11 +126,12 @@ impl Cycle {
 
     /// Waits for the cycle to end: on a signal, a membership change, or the failure of an essential component.
     async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<CycleEnd> {
-        let Base { config, supervisor, rebuild, .. } = &self.parts.base;
+        let Base { config, supervisor, rebuild, role_changed, store, .. } = &self.parts.base;
         tokio::select! {
             _ = signals.terminate.recv() => tracing::info!("received SIGTERM; shutting down"),
             _ = signals.interrupt.recv() => tracing::info!("received SIGINT; shutting down"),
             () = rebuild.cancelled() => return Ok(CycleEnd::Rebuild),
+            () = role_changed.cancelled() => return Ok(CycleEnd::RoleChanged(store.view())),
             cluster_id = self.removed() => return Ok(CycleEnd::Removed { cluster_id }),
             next = node_address::until_replaced(config) => {
                 anyhow::bail!("the node's address changed to {next}; jacod must restart")
@@ -151,16 +156,18 @@ impl Cycle {
         let closes_ports = match outcome {
             Ok(CycleEnd::Stop { is_restart }) => !is_restart,
             Ok(CycleEnd::Removed { .. }) => true,
-            Ok(CycleEnd::Rebuild | CycleEnd::CheckFailed { .. }) | Err(_) => false,
+            Ok(CycleEnd::Rebuild | CycleEnd::RoleChanged(_) | CycleEnd::CheckFailed { .. }) | Err(_) => false,
         };
-        let Base { replicated_store, supervisor, .. } = &self.parts.base;
+        let Base { node_store, supervisor, .. } = &self.parts.base;
         if is_last_cycle {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.parts.monitoring.ready.store(false, Ordering::Release);
         // Transfer leadership first: this node learns about the new leader through requests on `cluster_addr`, which
         // closes below.
-        replicated_store.step_down().await;
+        if let Some(raft) = node_store.raft() {
+            raft.step_down().await;
+        }
         let report = supervisor.stop(&STOP_ORDER.concat(), STOP_TIMEOUT).await;
         if !report.aborted.is_empty() {
             tracing::warn!(tasks = ?report.aborted, "tasks did not stop in time");
@@ -168,7 +175,7 @@ impl Cycle {
         if closes_ports && let Err(error) = data_plane::stop(&self.parts.base.config).await {
             tracing::warn!("{error:#}");
         }
-        replicated_store.shutdown().await;
+        node_store.shutdown().await;
         // This comes last, because containers need the userspace WireGuard device until the next process takes
         // over.
         self.parts.workload.discovery.close();

@@ -9,7 +9,6 @@ use jaco_alerts::Alerts;
 use jaco_backup::Backups;
 use jaco_builds::Builder;
 use jaco_client::NodeClient;
-use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{Deployments, Enrollment, Scheduling, SessionTable};
 use jaco_data_plane::DataPlane;
 use jaco_failover::Failover;
@@ -33,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::metrics::{ApplyDuration, Metrics, Revocations};
+use crate::node_store::NodeStore;
 use crate::other_nodes::OtherDaemons;
 use crate::stored_logs::LocalLogs;
 use crate::trust::Trust;
@@ -57,7 +57,7 @@ pub(super) struct Base {
     pub(super) config: Config,
     pub(super) node: NodeId,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) replicated_store: ReplicatedStore,
+    pub(super) node_store: NodeStore,
     /// The same store, for components that are unaware of consensus.
     pub(super) store: Arc<dyn Store>,
     pub(super) peers: OtherDaemons,
@@ -66,6 +66,8 @@ pub(super) struct Base {
     pub(super) supervisor: Supervisor,
     /// Canceled when the node is initialized or joins a cluster.
     pub(super) rebuild: CancellationToken,
+    /// Canceled when the leader reports that this node was promoted or demoted.
+    pub(super) role_changed: CancellationToken,
     /// Canceled when the leader reports that this node was removed, or when an operator resets this clone.
     pub(super) removed: CancellationToken,
 }

@@ -51,7 +51,8 @@ async fn names_types_and_labels() {
         Ok::<_, Infallible>(())
     });
     let metrics = Metrics::new(Sources {
-        replicated_store: store.clone(),
+        node: NODE,
+        node_store: crate::node_store::NodeStore::Raft(store.clone()),
         scheduling: Scheduling::new(Arc::new(store.clone())),
         runtime: Arc::new(runtime_without_engine(folder.path(), &store, &data_plane)),
         data_plane,
@@ -111,6 +112,7 @@ fn one_of_each_record() -> Transaction {
 fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, data_plane: &DataPlane) -> Runtime {
     let engine = Arc::new(DockerEngine::new(folder.join("docker.sock").display().to_string()));
     let discovery = Discovery::new(jaco_network::Options {
+        allocator: None,
         engine: engine.clone(),
         store: Arc::new(store.clone()),
         node: NODE,

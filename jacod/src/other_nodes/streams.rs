@@ -39,12 +39,26 @@ impl jaco_backup::Peers for OtherDaemons {
     }
 }
 
-impl jaco_volumes::Peers for OtherDaemons {
+/// The other nodes, for volume moves.
+pub(crate) struct VolumePeers {
+    pub(crate) peers: OtherDaemons,
+    /// The store, if this node is a worker.
+    pub(crate) worker: Option<jaco_workers::WorkerStore>,
+}
+
+impl jaco_volumes::Peers for VolumePeers {
+    fn commit_move(&self, request: v1::CommitMoveRequest) -> Call<'_, ()> {
+        Box::pin(async move {
+            let not_a_worker = || jaco_types::UserError::internal("cannot commit the move", "this node is a manager");
+            self.worker.as_ref().ok_or_else(not_a_worker)?.call_leader(request).await.map(drop)
+        })
+    }
+
     fn receive<'a>(
         &'a self,
         node: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
     ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>> {
-        Box::pin(open_node_stream(self, node, messages))
+        Box::pin(open_node_stream(&self.peers, node, messages))
     }
 }

@@ -70,6 +70,7 @@ impl Cluster {
             issued_at_ms: now_ms,
             expires_at_ms: now_ms + 1000,
             used_by: None,
+            role: Default::default(),
         });
         store.propose(join).await.unwrap();
         let view = store.view();

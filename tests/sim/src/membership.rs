@@ -23,7 +23,8 @@ pub(crate) async fn join(world: Arc<World>, random: Random, joiners: Vec<NodeId>
             return Ok(None);
         }
         let validity = Duration::from_secs(3600);
-        intent::issue_join_token(view, hash.clone(), validity, view.now_ms(), "local").map(|(issued, _)| Some(issued))
+        intent::issue_join_token(view, hash.clone(), (validity, Default::default()), view.now_ms(), "local")
+            .map(|(issued, _)| Some(issued))
     };
     if !commit_with_retry(&world, &random, "issues a join token", issue).await {
         return;

@@ -243,6 +243,8 @@ changes! {
     reboot_start = reboots::START(StartRebootRequest) -> Reboot;
     /// Ends a rolling reboot.
     reboot_cancel = reboots::CANCEL(CancelRebootRequest) -> Reboot;
+    /// Changes a node's role, or whether a worker serves the ingress.
+    node_update = cluster::NODE_UPDATE(NodeUpdateRequest) -> NodeOperationResponse;
     /// Makes a node schedulable again.
     node_uncordon = cluster::NODE_UNCORDON(NodeUncordonRequest) -> NodeOperationResponse;
     /// Allows the replicas of a node restored from a snapshot to start with the node's current data.

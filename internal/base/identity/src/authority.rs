@@ -220,13 +220,34 @@ impl Authority {
             names: grant.names.clone(),
             addresses: grant.addresses.clone(),
         };
-        request.check(&names)?;
+        self.sign_node_with(request, grant, &names, now_ms)
+    }
+
+    /// Like [`Authority::sign_node`], without any name or address. Clients verify the name that they connect to, so a
+    /// worker cannot pose as a manager to them, whatever address it claims.
+    pub fn sign_worker(
+        &self,
+        request: &CertificateRequest,
+        grant: &NodeGrant,
+        now_ms: u64,
+    ) -> Result<Certificate, SignError> {
+        self.sign_node_with(request, grant, &RequestNames::default(), now_ms)
+    }
+
+    fn sign_node_with(
+        &self,
+        request: &CertificateRequest,
+        grant: &NodeGrant,
+        names: &RequestNames,
+        now_ms: u64,
+    ) -> Result<Certificate, SignError> {
+        request.check(names)?;
         let subject = Subject::Node {
             cluster_id: self.cluster_id().to_owned(),
             node_id: grant.node_id,
             incarnation: grant.incarnation,
         };
-        let sans = alternative_names(&names).map_err(library_error)?;
+        let sans = alternative_names(names).map_err(library_error)?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let period =
             self.period(grant.validity, MAX_VALIDITY.saturating_sub(grant.validity).max(MIN_BACKDATING), now_ms)?;

@@ -108,6 +108,9 @@ pub struct JoinRecord {
     /// The cluster's `serves_ipv6` setting, which the node needs to open its ports before it has the cluster state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub serves_ipv6: bool,
+    /// Whether the daemon runs as a worker. It follows the role in the node's record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_worker: bool,
 }
 
 /// A node that was in the cluster when this node joined.

@@ -90,6 +90,9 @@ pub fn ready_node(id: u64, name: &str) -> ReadyNode {
             architecture: String::new(),
             public_addresses: Default::default(),
             cordoned: false,
+            role: Default::default(),
+            is_demoting: false,
+            has_ingress: false,
             resources: Default::default(),
         },
         status: NodeStatus {

@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 106] = [
+pub const AUDIT_TYPES: [&str; 110] = [
     "apply",
     "delete",
     "rollback",
@@ -108,6 +108,10 @@ pub const AUDIT_TYPES: [&str; 106] = [
     "sso_rule_add",
     "sso_rule_remove",
     "sso_login",
+    "node_promoted",
+    "node_demoted",
+    "node_ingress_enabled",
+    "node_ingress_disabled",
 ];
 
 /// Looks up an audit event type by name, ignoring case.

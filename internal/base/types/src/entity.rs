@@ -36,6 +36,7 @@ mod rollout;
 mod rules;
 mod sandbox;
 mod sso;
+mod transfer;
 mod upgrade;
 mod volume;
 
@@ -76,6 +77,7 @@ pub use rollout::{ErrorRateIncrease, HealthVerification, RevisionOutcomes, Rollo
 pub use rules::{Component, KindRules, Visibility};
 pub use sandbox::Sandbox;
 pub use sso::{SsoClient, SsoProvider, SsoRule};
+pub use transfer::VolumeTransfer;
 pub use upgrade::{Upgrade, UpgradeOutcome};
 pub use volume::{
     CopyKind, CopyState, DataOwner, Divergence, MAX_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer, is_random_name,

@@ -60,7 +60,7 @@ pub use scope::NetworkScope;
 pub use size::size_text;
 pub use spec::*;
 pub use status::{
-    DeploymentStatus, NodeState, RebootStep, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState,
+    DeploymentStatus, NodeRole, NodeState, RebootStep, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState,
 };
 pub use store_usage::StoreUsage;
 pub use time_text::time_text;

@@ -46,6 +46,23 @@ states! {
 }
 
 states! {
+    /// What a node is trusted with.
+    NodeRole {
+        /// A Raft member, which holds the whole cluster state and its keys.
+        Manager = "manager",
+        /// Receives only the records that its own replicas need.
+        Worker = "worker",
+    }
+}
+
+#[expect(clippy::derivable_impls, reason = "the macro derives the same traits for every state")]
+impl Default for NodeRole {
+    fn default() -> Self {
+        NodeRole::Manager
+    }
+}
+
+states! {
     /// The progress of a rolling reboot on its current node.
     RebootStep {
         /// The node has yet to confirm that it can reboot.

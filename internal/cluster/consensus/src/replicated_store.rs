@@ -200,6 +200,11 @@ impl<R: Runtime> ReplicatedStore<R> {
         }
     }
 
+    /// Commits a worker's command, if this node is the leader and its [`WriteAuthorizer`] permits the command.
+    pub async fn propose_for(&self, worker: NodeId, command: &Command) -> Result<Commit, ProposeError> {
+        forward::receive_from_worker(&self.inner, worker, command).await
+    }
+
     /// Resolves with the reason when the store fails, for example after an I/O error in the log or a snapshot. Never
     /// resolves otherwise.
     pub fn fatal(&self) -> impl Future<Output = Fatal> + Send + 'static {

@@ -59,6 +59,7 @@ struct JoinedCluster {
     /// The nodes that joined earlier.
     nodes: Vec<JoinedNode>,
     serves_ipv6: bool,
+    is_worker: bool,
 }
 
 /// A cluster's first transaction, and the response to return once it is committed.
@@ -96,11 +97,16 @@ impl JoiningMachine {
         let join = tokio::task::spawn_blocking(move || this.join_request()).await;
         let join = join.map_err(|error| Step::Join.failed(error))??;
         let (response, authority) = jaco_client::join(&peer, &token, join, Deadline::after(JOIN_TIMEOUT)).await?;
-        let cluster_id = response.cluster_id.clone();
+        let (cluster_id, is_worker) = (response.cluster_id.clone(), response.is_worker);
         let this = self.clone();
         let accepted = tokio::task::spawn_blocking(move || this.store_join_response(response, &authority)).await;
         accepted.map_err(|error| Step::Join.failed(error))??;
-        Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string(), address_note: String::new() })
+        Ok(v1::NodeJoinResponse {
+            cluster_id,
+            hostname: self.node.hostname.to_string(),
+            address_note: String::new(),
+            is_worker,
+        })
     }
 
     /// Generates the keys and records of a new cluster, and writes this node's files.
@@ -143,6 +149,7 @@ impl JoiningMachine {
             incarnation: meta.incarnation,
             nodes: Vec::new(),
             serves_ipv6: meta.serves_ipv6,
+            is_worker: false,
         };
         self.install(&directory, &certificate, authority.certificate(), cluster)?;
         let response = v1::InitResponse {
@@ -197,6 +204,7 @@ impl JoiningMachine {
             incarnation: response.incarnation,
             nodes,
             serves_ipv6: response.serves_ipv6,
+            is_worker: response.is_worker,
         };
         Ok(self.install(&self.directory()?, &certificate, authority, cluster)?)
     }
@@ -219,6 +227,7 @@ impl JoiningMachine {
             peers: cluster.nodes.iter().map(|node| node.address.clone()).collect(),
             nodes: cluster.nodes,
             serves_ipv6: cluster.serves_ipv6,
+            is_worker: cluster.is_worker,
         };
         directory.write_join(&record).map_err(failed)
     }

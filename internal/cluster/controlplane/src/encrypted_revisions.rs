@@ -102,7 +102,17 @@ fn encryption_context(key: &str) -> EncryptionContext<'_> {
 }
 
 fn encrypt(keyring: &Keyring, revision: &mut DeploymentRevision) -> Result<(), UserError> {
-    let compressed = compress(&revision.take_texts())?;
+    let texts = revision.take_texts();
+    encrypt_texts(keyring, revision, &texts)
+}
+
+/// Stores the values that were taken from a revision in its encrypted field.
+pub(crate) fn encrypt_texts(
+    keyring: &Keyring,
+    revision: &mut DeploymentRevision,
+    texts: &RevisionTexts,
+) -> Result<(), UserError> {
+    let compressed = compress(texts)?;
     revision.sealed =
         Some(keyring.encrypt(encryption_context(&revision.key()), &compressed).map_err(decrypt_error)?.to_record());
     Ok(())

@@ -1,21 +1,25 @@
 //! Manages a cluster's nodes and operators: joins, drains, removals, tokens and certificates.
 //!
 //! Each change is one transaction, computed by the scheduler's pure [`intent`] functions. This module adds the
-//! certificates. Any node can sign them, because every node has a copy of the data key that encrypts the CA key.
+//! certificates. Any manager can sign them, because each has a copy of the data key that encrypts the CA key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_identity::{Certificate, CertificateRequest, EncryptionPublicKey, JoinedNode};
-use jaco_scheduler::intent::{self, Admission, JoiningNode, NewToken};
+use jaco_scheduler::intent::{self, Admission, JoiningNode, NewToken, NodeUpdate};
 use jaco_state::{Clock, Leadership, ProposeError, RequestId, Retry, Store, Transaction, View, update};
-use jaco_types::{Hostname, JoinToken, Node, NodeId, NodeOperationKind, Requester, UserError};
+use jaco_types::{Hostname, JoinToken, Node, NodeId, NodeOperationKind, NodeRole, Requester, UserError};
+use tokio::time::Instant;
 
 use crate::encryption::Encryption;
-use crate::error::ClusterError;
+use crate::error::{ClusterError, decrypt_error};
 use crate::feature_level::PUBLIC_NAMES_LEVEL;
 use crate::known_nodes::nodes_for_joiner;
 use crate::signing::{NODE_CERTIFICATE_VALIDITY, ca_certificate_pem, sign_node, sign_operator};
+
+/// How long a request waits for a manager to leave the Raft group: less than the client's timeout.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Manages nodes and operators through this node's store. Cheap to clone.
 #[derive(Clone)]
@@ -59,6 +63,8 @@ pub struct Joined {
     pub nodes: Vec<JoinedNode>,
     /// See [`jaco_types::ClusterMeta::serves_ipv6`].
     pub serves_ipv6: bool,
+    /// Whether the node is a worker.
+    pub is_worker: bool,
 }
 
 impl Enrollment {
@@ -95,9 +101,10 @@ impl Enrollment {
         if self.store.view().cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
             join.node.public_names.clear();
         }
-        let joining = JoiningNode { token_hash: join.token_hash.clone(), node: join.node.clone() };
         let mut certificate = String::new();
         let plan = |view: &View| {
+            join.node.role = view.get::<JoinToken>(&join.token_hash).map(|token| token.role).unwrap_or_default();
+            let joining = JoiningNode { token_hash: join.token_hash.clone(), node: join.node.clone() };
             check_feature_level(view, &join)?;
             match intent::admit(view, &joining, self.clock.now_ms())? {
                 Admission::AlreadyJoined(joiner) => {
@@ -112,7 +119,10 @@ impl Enrollment {
                         return Err(ProposeError::NoLeader.user_error());
                     };
                     certificate = self.sign_certificate(view, &join.csr, &join.node)?.to_pem();
-                    let copies = self.encryption.copies_for(view, join.node.id, &join.encryption_key)?;
+                    let copies = match join.node.role {
+                        NodeRole::Manager => self.encryption.copies_for(view, join.node.id, &join.encryption_key)?,
+                        NodeRole::Worker => view.list().cloned().collect(),
+                    };
                     let mut transaction = intent::join(view, &joining, certificate.clone(), copies);
                     transaction.check_term(term);
                     Ok(Some(transaction))
@@ -130,6 +140,7 @@ impl Enrollment {
             ca_certificate: ca_certificate_pem(&view)?,
             nodes: nodes_for_joiner(&view, join.node.id),
             serves_ipv6: view.cluster().is_some_and(|cluster| cluster.serves_ipv6),
+            is_worker: view.worker(join.node.id).is_some(),
         })
     }
 
@@ -154,14 +165,14 @@ impl Enrollment {
     pub async fn issue_join_token(
         &self,
         hash: &str,
-        validity: Duration,
+        (validity, role): (Duration, NodeRole),
         actor: &str,
         request_id: Option<RequestId>,
     ) -> Result<JoinToken, UserError> {
         let mut issued = None;
         let plan = |view: &View| {
             let (transaction, token) =
-                intent::issue_join_token(view, hash.to_owned(), validity, self.clock.now_ms(), actor)?;
+                intent::issue_join_token(view, hash.to_owned(), (validity, role), self.clock.now_ms(), actor)?;
             issued = Some(token);
             Ok(Some(transaction))
         };
@@ -249,6 +260,32 @@ impl Enrollment {
             Ok((!transaction.is_empty()).then_some(transaction))
         };
         self.commit(request_id, plan).await
+    }
+
+    /// Changes a node's role, or whether it serves the ingress as a worker. Returns once the node's record has the role.
+    ///
+    /// # Errors
+    /// Those of [`NodeUpdate::plan`], and write errors; `outcome_unknown` if a demotion does not finish in time.
+    pub async fn update_node(
+        &self,
+        hostname: &Hostname,
+        change: NodeUpdate,
+        actor: &str,
+        request_id: Option<RequestId>,
+    ) -> Result<(), UserError> {
+        let plan = |view: &View| {
+            let copies =
+                |node: &Node| self.encryption.copies_for(view, node.id, &node.seal_key.parse().map_err(decrypt_error)?);
+            change.plan(view, hostname, actor, copies)
+        };
+        self.commit(request_id, plan).await?;
+        let (mut view, deadline) = (self.store.view(), Instant::now() + DEMOTION_TIMEOUT);
+        while change == NodeUpdate::Role(NodeRole::Worker) && intent::find_node(&view, hostname)?.is_demoting {
+            let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
+            let unfinished = |_elapsed| ClusterError::DemotionUnfinished(hostname.clone());
+            view = next.map_err(unfinished)?.map_err(|error| error.user_error())?;
+        }
+        Ok(())
     }
 
     /// Allows the replicas of a node restored from a snapshot to start with the node's current data.

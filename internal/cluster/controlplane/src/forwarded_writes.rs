@@ -4,13 +4,15 @@
 //! stale, and the node may be faulty or compromised, so the leader checks again. On its own behalf, a node may write
 //! only its own records, such as its status (see `own_records`). Any other write requires an unrevoked operator
 //! identity with the necessary role. No operator identity authorizes a join or a re-encryption with a new key, so both
-//! run on the leader and are never forwarded as writes.
+//! run on the leader and are never forwarded as writes. A worker is not trusted to name an operator, and may write
+//! fewer records than a manager (see `worker_records`).
 //!
 //! Invariant: a command that skips authorization (see [`is_outdated`]) always fails when it is applied.
 
 mod own_records;
 #[cfg(test)]
 mod tests;
+mod worker_records;
 
 use bytes::Bytes;
 use jaco_consensus::WriteAuthorizer;
@@ -18,7 +20,7 @@ use jaco_scheduler::intent::{AllowedBinds, authorize_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, Kind, NodeId, Permissions,
-    PushedImage, Reboot, ReplicaDesired, Requester, Role, Sandbox, Stored, Token,
+    PushedImage, Reboot, ReplicaDesired, Requester, Role, Sandbox, Stored, Token, Tombstone,
 };
 
 use self::own_records::{is_legacy_key_renewal, is_own};
@@ -83,6 +85,18 @@ fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), Write
     let author = command.actor();
     let actor = author.as_str();
     let changes: Vec<Change<'_>> = command.written().map(|written| Change::read(command, written)).collect();
+    // A worker's call may still be in flight when the worker is removed.
+    if view.version::<Tombstone>(&sender.to_string()).is_some() {
+        return Err(WriteRejection::RemovedNode(sender));
+    }
+    if let Some(worker) = view.worker(sender) {
+        worker_records::check_command(worker, command)?;
+        let is_permitted = |change: &&Change<'_>| {
+            is_own(view, sender, change, &changes) && worker_records::is_permitted(view, worker, change, &changes)
+        };
+        let Some(foreign_change) = changes.iter().find(|change| !is_permitted(change)) else { return Ok(()) };
+        return Err(WriteRejection::NotOwnedByNode { node: sender, record: describe(foreign_change) });
+    }
     if author.is_node() {
         let Some(foreign_change) = changes.iter().find(|change| !is_own(view, sender, change, &changes)) else {
             return Ok(());

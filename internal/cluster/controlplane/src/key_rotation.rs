@@ -1,8 +1,8 @@
 //! Rotates the data key, which encrypts the secrets in the cluster state, and re-encrypts all values with the new key.
 //!
-//! The first step generates a key, with an encrypted copy for each current node. Later steps re-encrypt the values, and
+//! The first step generates a key, with an encrypted copy for each current manager. Later steps re-encrypt the values, and
 //! the last deletes the old keys. Each step is a transaction, so a new leader resumes where the previous one stopped.
-//! [`plan_rotation`] computes the next step. A rotation starts automatically when a removed node has a copy of the
+//! [`plan_rotation`] computes the next step. A rotation starts automatically when a removed or demoted node has a copy of the
 //! newest key.
 //!
 //! Invariants:
@@ -45,9 +45,9 @@ fn newest(view: &View) -> Option<&DataKeyRecord> {
     view.list::<DataKeyRecord>().last()
 }
 
-/// Returns whether the newest data key must be rotated because a removed node has a copy of it.
+/// Returns whether the newest data key must be rotated because a removed or demoted node has a copy of it.
 pub fn rotation_due(view: &View) -> bool {
-    newest(view).is_some_and(|record| record.copies.keys().any(|node| view.get::<Node>(node).is_none()))
+    newest(view).is_some_and(|record| record.copies.keys().any(|node| !view.get(node).is_some_and(Node::is_manager)))
 }
 
 /// Returns the next step of a rotation that is due or in progress. Once the rotation is complete, returns steps to
@@ -67,7 +67,7 @@ pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Tran
     step.map_or_else(|| encrypt_plaintext_revisions(view, encryption), |step| Ok(Some(step)))
 }
 
-/// Generates the next data key, with a copy for each node and for the recovery key. Once it is committed, new values
+/// Generates the next data key, with a copy for each manager and for the recovery key. Once it is committed, new values
 /// are encrypted with it; [`plan_rotation`] returns the remaining steps.
 ///
 /// # Errors
@@ -86,7 +86,7 @@ pub fn rotate(view: &View, encryption: &Encryption, actor: impl Into<Actor>) -> 
         let recipient: EncryptionPublicKey = recipient.parse().map_err(rotation_error)?;
         DataKeyCopy::encrypt(&key, &recipient, &cluster.cluster_id).map(|copy| copy.to_text()).map_err(rotation_error)
     };
-    let nodes = view.list::<Node>().filter(|node| !node.seal_key.is_empty());
+    let nodes = view.managers().filter(|node| !node.seal_key.is_empty());
     let copies = nodes.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
     let record = DataKeyRecord {
         epoch: key.epoch(),

@@ -131,9 +131,9 @@ pub fn trusts_certificates(view: &View, node: NodeId) -> bool {
     view.count::<Tombstone>() == 0 && view.version::<Node>(&node.to_string()).is_none()
 }
 
-/// Returns the nodes to list in a join response: all except the joining node.
+/// Returns the nodes to list in a join response: the managers, except the joining node.
 pub fn nodes_for_joiner(view: &View, joiner: NodeId) -> Vec<JoinedNode> {
-    let peers = view.list::<Node>().filter(|node| node.id != joiner);
+    let peers = view.managers().filter(|node| node.id != joiner);
     let to_joined_node = |node: &Node| JoinedNode {
         node_id: node.id,
         public_keys: node.public_keys.clone(),
@@ -166,7 +166,7 @@ pub fn is_listed_at_join(
 pub fn nodes_to_query(view: &View, joined: &[JoinedNode]) -> BTreeMap<NodeId, String> {
     let joined = joined.iter().map(|node| (node.node_id, node.address.clone()));
     let joined = joined.filter(|(node, _)| view.get::<Tombstone>(&node.to_string()).is_none());
-    let records = view.list::<Node>().filter(|node| !node.cluster_address.is_empty());
+    let records = view.managers().filter(|node| !node.cluster_address.is_empty());
     joined.chain(records.map(|node| (node.id, node.cluster_address.clone()))).collect()
 }
 

@@ -32,6 +32,7 @@ mod testing;
 mod upgrades;
 mod wake;
 mod withdrawal;
+mod worker_keys;
 
 pub use backup::{
     BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobChunk, ReadBackupError, ReaderVersion,
@@ -45,11 +46,12 @@ pub use encryption::{CA_KEY_CONTEXT, Encryption, first_data_key};
 pub use enrollment::{Enrollment, JoinRequest, Joined};
 pub use forwarded_writes::ClusterWrites;
 pub use jaco_scheduler::intent::{
-    AbandonedCopy, AllowedBinds, CopyChoice, ImageConfigs, Lookups, NOT_BUILT, NewToken, PinMode, RolloutCommand,
-    VolumeMove, authorize_exec, authorize_host_access, authorize_image_names, authorize_scope,
-    authorize_unpinned_images, changed_images, check_projects_level, check_volumes_not_abandoned, data_nodes,
-    delete_pushes, drop_unsupported_restarts, find_node, forbidden_repositories, image_changes, is_awaited_by,
-    is_port_skipped, needs_copy, one_off_node, protect_used_paths, push_image, remove_image, validate_push,
+    AbandonedCopy, AllowedBinds, CopyChoice, ImageConfigs, Lookups, NOT_BUILT, NewToken, NodeUpdate, PinMode,
+    RolloutCommand, VolumeMove, adjust_role_constraints, authorize_exec, authorize_host_access, authorize_image_names,
+    authorize_scope, authorize_unpinned_images, begin_transfer, changed_images, check_projects_level,
+    check_volumes_not_abandoned, data_nodes, delete_pushes, drop_unsupported_restarts, find_node,
+    forbidden_repositories, image_changes, is_awaited_by, is_port_skipped, needs_copy, one_off_node,
+    protect_used_paths, push_image, remove_image, validate_push,
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
 pub use jaco_scheduler::{
@@ -89,3 +91,4 @@ pub use signing::{
 pub use upgrades::{UPGRADES_LOOP, UpgradeStep, spawn_upgrade_loop};
 pub use wake::wake_on_changes;
 pub use withdrawal::PeerRouting;
+pub use worker_keys::WorkerKeys;

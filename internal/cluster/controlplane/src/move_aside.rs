@@ -20,7 +20,8 @@ const MOVED_STATE_PREFIX: &str = "left-";
 const FIRST_START_FILE: &str = "seen";
 /// The cluster-specific subdirectories of the data directory. The node's keys move first: without them, the machine no
 /// longer counts as a cluster member.
-const STATE_DIRS: [&str; 9] = ["node", "raft", "ingress/cache", "wg", "resolv", "network", "blobs", "logs", "history"];
+const STATE_DIRS: [&str; 10] =
+    ["node", "raft", "assignment", "ingress/cache", "wg", "resolv", "network", "blobs", "logs", "history"];
 
 /// Moves the cluster state aside and returns its new location. Blocks.
 ///

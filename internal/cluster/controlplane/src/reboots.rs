@@ -31,7 +31,7 @@ pub trait RebootHost: Send + Sync + 'static {
 /// The body of the loop, which runs on every node.
 struct RebootPass<H> {
     store: Arc<dyn Store>,
-    raft: Arc<dyn RaftMembership>,
+    raft: Option<Arc<dyn RaftMembership>>,
     node: NodeId,
     host: H,
     planner: RebootPlanner,
@@ -47,7 +47,7 @@ impl<H: RebootHost> LoopBody for RebootPass<H> {
             return Ok(());
         }
         context.run_again_at(Instant::now() + ACTIVE_INTERVAL);
-        let members = self.raft.status().members;
+        let members = self.raft.as_ref().map(|raft| raft.status().members).unwrap_or_default();
         let voters = Vec::from_iter(members.iter().filter(|member| member.voter).map(|member| member.node_id));
         if let Leadership::Leader { term } = self.store.leadership()
             && let Some(transaction) = self.planner.pass(&view, term, &voters, self.started.elapsed())
@@ -104,7 +104,7 @@ fn take_step(
 pub fn spawn_reboot_loop(
     supervisor: &Supervisor,
     store: Arc<dyn Store>,
-    raft: Arc<dyn RaftMembership>,
+    raft: Option<Arc<dyn RaftMembership>>,
     node: NodeId,
     host: impl RebootHost,
 ) {

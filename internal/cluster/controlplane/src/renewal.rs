@@ -1,8 +1,8 @@
 //! Renews this node's certificate before it expires, without a restart or dropped connections.
 //!
 //! The node keeps its key and signs the new certificate itself, with the CA key from its copy of the cluster state. A
-//! renewal therefore needs no leader or other node, and changes no record. A node that cannot decrypt the CA key
-//! requests a signature from other nodes on their API port, which accepts an expired certificate for this one call.
+//! renewal therefore needs no leader or other node, and changes no record. A worker, or a manager that cannot
+//! decrypt the CA key, requests a signature from the managers on their API port, which accepts an expired certificate for this one call.
 
 #[cfg(test)]
 mod tests;
@@ -111,6 +111,7 @@ impl Renewal {
         let request = blocking(move || this.request()).await?;
         let signed = match self.enrollment.renew(self.node, &request) {
             Ok(signed) => signed,
+            Err(_) if self.store.view().worker(self.node).is_some() => self.sign_remotely(&request).await?,
             // Fall back to other nodes only once they would reject the current certificate. Until then, keep retrying
             // locally.
             Err(error) if reason.is_some_and(|reason| reason.is_rejected()) => {
@@ -184,11 +185,11 @@ impl Renewal {
         }
     }
 
-    /// Sends the CSR to each other known node in turn, until one signs it.
+    /// Sends the CSR to each other manager in turn, until one signs it.
     async fn sign_remotely(&self, request: &CertificateRequest) -> Result<String, String> {
         let view = self.store.view();
         let mut errors = Vec::new();
-        for node in view.list::<Node>().filter(|node| node.id != self.node) {
+        for node in view.managers().filter(|node| node.id != self.node) {
             match self.signers.sign(node, request.der()).await {
                 Ok(certificate) => return Ok(certificate),
                 Err(reason) => errors.push(format!("{}: {reason}", node.hostname)),

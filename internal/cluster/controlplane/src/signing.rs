@@ -30,11 +30,15 @@ pub fn sign_node(
     let (names, addresses) = names(node);
     let hostname = node.hostname.clone();
     let grant = NodeGrant { node_id: node.id, incarnation, hostname, names, addresses, validity };
-    authority.sign_node(request, &grant, now_ms).map_err(sign_error)
+    let sign = if node.is_manager() { Authority::sign_node } else { Authority::sign_worker };
+    sign(authority, request, &grant, now_ms).map_err(sign_error)
 }
 
 /// Returns whether a certificate contains every name and address in the node's record.
 pub fn has_names(certificate: &CertificateInfo, node: &Node) -> bool {
+    if !node.is_manager() {
+        return certificate.names.is_empty();
+    }
     let (names, addresses) = names(node);
     let has_name = |name: &Hostname| certificate.names.iter().any(|known| known.eq_ignore_ascii_case(name.as_str()));
     has_name(&node.hostname)

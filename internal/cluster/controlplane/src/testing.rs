@@ -123,6 +123,7 @@ pub(crate) fn join_token() -> JoinToken {
         issued_at_ms: NOW_MS,
         expires_at_ms: NOW_MS + 1_000_000,
         used_by: None,
+        role: Default::default(),
     }
 }
 

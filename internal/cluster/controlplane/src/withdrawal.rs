@@ -1,12 +1,13 @@
 //! Removes a local container from the other nodes' routing before it is stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use jaco_client::NodeClient;
 use jaco_state::{Store, View, WatchFrom};
-use jaco_types::{Node, NodeId, NodeStatus};
+use jaco_types::{Node, NodeId, NodeStatus, ReplicaObserved, Subnet};
 
 /// The other nodes' routing to this node's containers.
 pub struct PeerRouting {
@@ -23,7 +24,7 @@ impl PeerRouting {
     /// responded or is unresponsive, or when `timeout` expires.
     pub async fn withdraw(&self, container_id: &str, timeout: Duration) {
         let view = self.store.view();
-        let peers = routing_nodes(&view, self.node).into_iter();
+        let peers = routing_nodes(&view, self.node, container_id).into_iter();
         let withdrawals = join_all(peers.map(|node| self.withdraw_on(node, container_id, timeout)));
         withdrawals.await;
     }
@@ -46,12 +47,23 @@ impl PeerRouting {
     }
 }
 
-/// Returns the other nodes that may send requests to this node's containers. Without a WireGuard mesh, there are none.
-fn routing_nodes(view: &View, local_node: NodeId) -> Vec<&Node> {
+/// Returns the other nodes that may send requests to a container: those with the ingress, and the workers in its
+/// networks. Without a WireGuard mesh, there are none.
+fn routing_nodes<'a>(view: &'a View, local_node: NodeId, container_id: &str) -> Vec<&'a Node> {
     if !view.cluster().is_some_and(|cluster| cluster.has_mesh()) {
         return Vec::new();
     }
-    view.list::<Node>().filter(|node| node.id != local_node).collect()
+    let runs_container = |replica: &&ReplicaObserved| {
+        let outgoing = replica.outgoing.iter().map(|outgoing| &outgoing.container_id);
+        replica.container_id.iter().chain(outgoing).any(|id| id == container_id)
+    };
+    let deployment =
+        view.on_node::<ReplicaObserved>(local_node).find(runs_container).map(|replica| &replica.deployment);
+    let may_be_joined = |subnet: &&Subnet| subnet.scope.deployment.as_ref().zip(deployment).is_none_or(|(a, b)| a == b);
+    let networks = view.on_node::<Subnet>(local_node).filter(may_be_joined);
+    let neighbors = BTreeSet::from_iter(networks.flat_map(|own| view.subnets_of(&own.scope)).map(|subnet| subnet.node));
+    let is_routing = |node: &&Node| node.id != local_node && (node.serves_ingress() || neighbors.contains(&node.id));
+    view.list::<Node>().filter(is_routing).collect()
 }
 
 fn is_responsive(view: &View, node: NodeId) -> bool {
@@ -68,7 +80,8 @@ mod tests {
     #[test]
     fn every_other_node_is_asked_once_the_cluster_has_a_mesh() {
         let cluster = cluster_store(&["a", "b", "c"]);
-        let asked = || Vec::from_iter(routing_nodes(&cluster.store.view(), NodeId(2)).iter().map(|node| node.id.0));
+        let asked =
+            || Vec::from_iter(routing_nodes(&cluster.store.view(), NodeId(2), "c").iter().map(|node| node.id.0));
         assert_eq!(asked(), [0; 0]);
         let written = cluster.write(|transaction| {
             transaction.put(ClusterMeta { feature_level: ClusterMeta::MESH_LEVEL, ..cluster_meta() });

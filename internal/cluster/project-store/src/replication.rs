@@ -179,7 +179,7 @@ impl Blobs {
         let _guard = self.fetch_locks.lock(blob.as_str()).await;
         let view = self.store.view();
         let is_unresponsive = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_unresponsive);
-        let mut other_nodes: Vec<&Node> = view.list::<Node>().filter(|node| node.id != self.node).collect();
+        let mut other_nodes: Vec<&Node> = view.managers().filter(|node| node.id != self.node).collect();
         // Each node uses a different order, to spread the load.
         other_nodes
             .sort_by_key(|node| (Some(node.id) != preferred_node, is_unresponsive(node), node.id.0 ^ self.node.0));
@@ -206,18 +206,18 @@ impl Blobs {
         Ok(())
     }
 
-    /// Returns once a quorum of the nodes has the blobs on disk.
+    /// Returns once a quorum of the managers has the blobs on disk.
     pub async fn replicate(&self, blobs: &[BlobId]) -> Result<(), UserError> {
         if blobs.is_empty() {
             return Ok(());
         }
         self.fetch(blobs, None).await?;
         let view = self.store.view();
-        let other_nodes = view.list::<Node>().filter(|node| node.id != self.node);
+        let other_nodes = view.managers().filter(|node| node.id != self.node);
         let mut requests: FuturesUnordered<_> =
             other_nodes.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
         let mut copies = 1;
-        let needed = view.count::<Node>() / 2 + 1;
+        let needed = view.managers().count() / 2 + 1;
         let mut errors = Vec::new();
         while copies < needed {
             match requests.next().await {
@@ -233,6 +233,10 @@ impl Blobs {
     /// revision needs it: backups omit the blobs of older revisions, so a restored cluster lacks them.
     pub async fn fetch_missing(&self) -> Result<(), UserError> {
         let view = self.store.view();
+        // A worker may read only the files of its own services, and fetches them when it starts a container.
+        if view.worker(self.node).is_some() {
+            return Ok(());
+        }
         let mut result = Ok(());
         let is_active = |blob: &BlobId| {
             view.list::<Deployment>()

@@ -29,17 +29,19 @@ mod pins;
 mod projects;
 mod pushes;
 mod restored_nodes;
+mod roles;
 mod rollback;
 mod rollouts;
 mod routes;
 mod sandboxes;
 mod scope;
+mod transfers;
 mod volume_copies;
 mod volume_users;
 mod volumes;
 
 pub use access::{InitialCredentials, NewToken, add_initial_credentials, issue_token, revoke_token};
-pub use adjust_spec::{drop_unsupported_restarts, protect_used_paths};
+pub use adjust_spec::{adjust_role_constraints, drop_unsupported_restarts, protect_used_paths};
 pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
 pub use claims::is_port_skipped;
@@ -58,10 +60,12 @@ pub use pins::{Lookups, NOT_BUILT, PinMode};
 pub use projects::{check_projects_level, find_secret, label_node};
 pub use pushes::{delete_pushes, push_image, remove_image, validate_push};
 pub use restored_nodes::accept_data;
+pub use roles::{NodeUpdate, finish_demotion};
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, run_job, run_rollout_command};
 pub use scope::{authorize_image_names, authorize_scope, authorize_unpinned_images, forbidden_repositories};
+pub use transfers::{CopiedVolumes, begin_transfer, end_move};
 pub use volume_copies::{
     AbandonedCopy, CopyChoice, adopt_restored_copies, check_volumes_not_abandoned, delete_copy_record,
 };

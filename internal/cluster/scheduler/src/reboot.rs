@@ -248,7 +248,7 @@ fn check_node(view: &View, node: &Node, voters: &[NodeId], allow_quorum_loss: bo
         |voter: NodeId| view.get::<NodeOperation>(&voter.to_string()).is_some_and(|drain| drain.is_reboot);
     let stays_up = |voter: &&NodeId| **voter != node.id && is_responsive(view, **voter) && !is_rebooting(**voter);
     let remaining = voters.iter().filter(stays_up).count();
-    if remaining <= voters.len() / 2 && !allow_quorum_loss && view.count::<Node>() > 1 {
+    if node.is_manager() && remaining <= voters.len() / 2 && !allow_quorum_loss && view.count::<Node>() > 1 {
         return Err(RebootError::QuorumAtRisk { hostname, remaining, voters: voters.len() });
     }
     Ok(())

@@ -32,7 +32,7 @@ pub use warnings::warnings;
 use crate::error::ReplicationError;
 
 /// With fewer, the loss of one node could also be the loss of the quorum that a failover needs.
-const MIN_VOTERS: usize = 3;
+pub(crate) const MIN_VOTERS: usize = 3;
 
 fn put(transaction: &mut Transaction, view: &View, record: ReplicatedVolume) {
     transaction.check_unchanged::<ReplicatedVolume>(record.key(), view.version::<ReplicatedVolume>(&record.key()));

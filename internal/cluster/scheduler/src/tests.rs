@@ -42,6 +42,7 @@ mod scale;
 mod scaling;
 mod standbys;
 mod status;
+mod workers;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -36,6 +36,7 @@ fn status(view: &View, node: NodeId) -> Option<&NodeStatus> {
 /// Unlike in [`accepts_traffic`], the state does not count: a node that is `joining` after a restart serves as before.
 fn should_release(view: &View, status: &NodeStatus) -> bool {
     view.get::<NodeOperation>(&status.id.to_string()).is_some()
+        || view.worker(status.id).is_some_and(|worker| !worker.has_ingress)
         || !status.conditions().is_reachable
         || status.details.contains_key(DATA_PLANE_DETAIL)
 }
@@ -102,7 +103,7 @@ pub fn move_floating_ip(view: &View, moved: FloatingIp, actor: impl Into<Actor>,
 /// Private node addresses are used only if no node has a public one, because clients could not reach them otherwise.
 pub fn dns_addresses(view: &View) -> BTreeMap<IpAddr, NodeId> {
     let collect = |addresses_of: &dyn Fn(&Node) -> Vec<IpAddr>| {
-        let nodes = view.list::<Node>();
+        let nodes = view.list::<Node>().filter(|node| node.serves_ingress());
         BTreeMap::from_iter(nodes.flat_map(|node| addresses_of(node).into_iter().map(|address| (address, node.id))))
     };
     let public = collect(&|node| public_addresses(view, node));

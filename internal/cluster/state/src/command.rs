@@ -40,6 +40,11 @@ pub struct Command {
 }
 
 impl Command {
+    /// Returns the name and the payload of each audit event.
+    pub fn audit_events(&self) -> impl Iterator<Item = (&str, &std::collections::BTreeMap<String, String>)> {
+        self.stored().audit.iter().map(|event| (event.event.as_str(), &event.payload))
+    }
+
     /// Encodes a transaction and checks the limits.
     ///
     /// # Errors

@@ -38,6 +38,7 @@ mod transaction;
 mod update;
 mod view;
 mod watch;
+mod workers;
 
 pub use audit::{AuditRecord, MAX_AUDIT_EVENTS};
 pub use clock::{Clock, SystemClock};
@@ -55,3 +56,4 @@ pub use transaction::{
 pub use update::{Retry, UpdateError, commit, update, update_once};
 pub use view::{FLAP_WINDOW_MS, View};
 pub use watch::{Cursor, Event, Hub, HubLimits, HubStopped, TooManyWatchers, WatchFrom, Watcher};
+pub use workers::{ReceivedRecord, ServiceOnNode};

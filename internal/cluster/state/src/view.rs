@@ -378,7 +378,7 @@ impl View {
         self.cluster().is_some_and(ClusterMeta::records_volumes)
     }
 
-    fn list_under<'a, T: Stored + 'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> + use<'a, T> {
+    pub(crate) fn list_under<'a, T: Stored + 'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> + use<'a, T> {
         // `0` is the character after `/`.
         let keys = Arc::<str>::from(format!("{name}/"))..Arc::from(format!("{name}0"));
         self.0

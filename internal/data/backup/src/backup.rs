@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use crate::catalog::{Tags, creator_tag};
 use crate::error::BackupError;
-use crate::lockstep::PartCall;
 use crate::ownership::Labels;
 use crate::part::SETTLED_TIMEOUT;
+use crate::relay::RelayedPart;
 use crate::restic::{Command, SnapshotMetadata, failure};
 use crate::{Backups, Report, added_bytes, cluster_key, copies, join_errors, restore_test, settings};
 
@@ -166,7 +166,7 @@ struct BackupRun<'a> {
 /// One node's share of a consistency group.
 struct Part<'v> {
     number: u32,
-    call: PartCall,
+    call: RelayedPart,
     copies: Vec<&'v VolumeCopy>,
     /// The node's response to the last command.
     reached: Reached,
@@ -188,7 +188,7 @@ impl<'a> BackupRun<'a> {
         }
         let mut parts = Vec::new();
         for (node, copies) in node_copies {
-            match PartCall::open(self.backups, self.view, node, name.as_str()).await {
+            match RelayedPart::open(self.backups, self.view, node, name.as_str()).await {
                 Ok(call) => parts.push(Part {
                     number: self.next_part,
                     call,

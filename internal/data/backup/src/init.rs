@@ -79,8 +79,11 @@ pub(crate) async fn init(
 
 fn directory_node<'v>(view: &'v View, address: &Address, hostname: &str) -> Result<Option<&'v Node>, UserError> {
     match (address.is_directory(), hostname.is_empty()) {
-        (true, false) => find_node(view, &Hostname::new(hostname)?).map(Some),
-        (true, true) if view.count::<Node>() == 1 => Ok(view.list::<Node>().next()),
+        (true, false) => match find_node(view, &Hostname::new(hostname)?)? {
+            node if node.is_manager() && !node.is_demoting => Ok(Some(node)),
+            node => Err(InitError::OnWorker(node.hostname.clone()).into()),
+        },
+        (true, true) if view.managers().count() == 1 => Ok(view.managers().next()),
         (true, true) => Err(InitError::NodeNeeded.into()),
         (false, false) => Err(InitError::NodeNotNeeded.into()),
         (false, true) => Ok(None),
@@ -186,7 +189,7 @@ fn record(
 
 /// Detects a missing restic or a blocking firewall now, rather than during the nightly backup.
 async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
-    let peers = view.list::<Node>().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
+    let peers = view.managers().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
     let probe = async |node: &Node| {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::Probe(Default::default()), &|_, _, _| {}).await

@@ -2,7 +2,8 @@
 //!
 //! The leader runs one task at a time: a backup, a restore test or a prune. A restore is coordinated by the node that
 //! the operator called. Each node's share of the work is a *part*. The coordinator drives all parts step by step
-//! ([`lockstep`], [`part`]), and each node accesses the repository directly.
+//! ([`lockstep`], [`part`]), and each manager accesses the repository directly. A worker's data passes
+//! through the coordinator ([`relay`]).
 //!
 //! restic, the disks and the other nodes are behind traits, so tests can run everything in one process.
 
@@ -19,6 +20,7 @@ mod lockstep;
 mod lost_cluster;
 mod ownership;
 mod part;
+mod relay;
 mod restic;
 mod restore;
 mod restore_test;

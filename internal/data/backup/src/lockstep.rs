@@ -6,18 +6,21 @@ use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{PartAnswer, PartOrder};
 use jaco_state::View;
 use jaco_types::{Node, NodeId, UserError};
-use jaco_volumes::CallResponses;
+use jaco_volumes::{CallResponses, ChunkStream};
 use tokio::sync::mpsc;
 
 use crate::error::PartError;
 use crate::{Backups, Report, copies};
 
+/// Only the chunks of an archive are sent without waiting for an acknowledgment.
+const MAX_QUEUED_COMMANDS: usize = 4;
+
 /// The streaming call for one node's part. Dropping it aborts the part and resumes the node's services.
 pub(crate) struct PartCall {
-    host: String,
+    pub(crate) host: String,
     /// Identifies the part in progress output.
-    subject: String,
-    commands: mpsc::UnboundedSender<PartOrder>,
+    pub(crate) subject: String,
+    commands: mpsc::Sender<PartOrder>,
     responses: CallResponses<PartAnswer>,
 }
 
@@ -34,7 +37,7 @@ impl PartCall {
         subject: &str,
     ) -> Result<PartCall, UserError> {
         let host = copies::host_of(view, node);
-        let (commands, mut receiver) = mpsc::unbounded_channel();
+        let (commands, mut receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let receiver = stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
         let responses = match view.get::<Node>(&node.to_string()) {
             _ if node == backups.parts().node => Ok(backups.start_part(receiver)),
@@ -47,16 +50,53 @@ impl PartCall {
 
     /// Sends a command and waits until the node has executed it.
     pub(crate) async fn step(&mut self, command: Order, report: Report<'_>) -> Result<Reached, UserError> {
-        // A node that stopped accepting commands has already sent its error.
-        drop(self.commands.send(PartOrder { order: Some(command) }));
+        self.send(command).await?;
+        self.acknowledgment(report).await
+    }
+
+    /// Sends a command. If the node no longer accepts any, returns its error.
+    pub(crate) async fn send(&mut self, command: Order) -> Result<(), UserError> {
+        let commands = self.commands.clone();
+        let failure = async {
+            loop {
+                self.response().await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            Ok(()) = commands.send(PartOrder { order: Some(command) }) => Ok(()),
+            failure = failure => failure,
+        }
+    }
+
+    /// Waits until the node has executed the last command.
+    pub(crate) async fn acknowledgment(&mut self, report: Report<'_>) -> Result<Reached, UserError> {
         loop {
-            let response = self.responses.try_next().await;
-            let response = response.and_then(|response| response.ok_or_else(|| PartError::ConnectionClosed.into()));
-            match response.map_err(|error| with_host(&self.host, error))?.answer {
+            match self.response().await? {
                 Some(Answer::Progress(progress)) => report(&self.subject, &progress.doing, progress.bytes),
                 Some(Answer::Reached(reached)) => return Ok(reached),
-                None => {}
+                Some(Answer::Archive(_)) | None => {}
             }
         }
+    }
+
+    /// Returns the chunks of the next archive that a worker sends.
+    pub(crate) fn archive(&mut self) -> ChunkStream<'_> {
+        let chunks = stream::try_unfold(self, |call| async move {
+            loop {
+                match call.response().await? {
+                    Some(Answer::Archive(chunk)) => return Ok((!chunk.is_empty()).then(|| (chunk.into(), call))),
+                    Some(Answer::Reached(_)) => return Err(with_host(&call.host, PartError::ConnectionClosed.into())),
+                    Some(Answer::Progress(_)) | None => {}
+                }
+            }
+        });
+        chunks.boxed()
+    }
+
+    async fn response(&mut self) -> Result<Option<Answer>, UserError> {
+        let response = self.responses.try_next().await;
+        let response = response.and_then(|response| response.ok_or_else(|| PartError::ConnectionClosed.into()));
+        Ok(response.map_err(|error| with_host(&self.host, error))?.answer)
     }
 }

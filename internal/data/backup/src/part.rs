@@ -15,7 +15,7 @@ use jaco_proto::v1::part_answer::{Answer, Reached};
 use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{PartAnswer, PartOrder, backup_event};
 use jaco_types::UserError;
-use jaco_volumes::Output;
+use jaco_volumes::{ChunkStream, Output};
 
 use crate::Backups;
 use crate::error::PartError;
@@ -42,6 +42,30 @@ impl CommandStream<'_> {
         self.output.send(PartAnswer { answer: Some(Answer::Reached(reached)) }).await;
         self.next().await
     }
+
+    /// Returns the chunks of the next archive that a manager sends.
+    fn archive(&mut self) -> ChunkStream<'_> {
+        let chunks = futures_util::stream::try_unfold(&mut self.commands, |commands| async move {
+            let Some(PartOrder { order: Some(Order::Archive(chunk)) }) = commands.next().await else {
+                return Err(UserError::from(PartError::Aborted));
+            };
+            Ok((!chunk.is_empty()).then(|| (chunk.into(), commands)))
+        });
+        chunks.boxed()
+    }
+
+    /// Sends an archive to the manager.
+    async fn send_archive(&mut self, mut archive: ChunkStream<'_>) -> Result<(), UserError> {
+        let output = self.output;
+        let send = |chunk| output.send(PartAnswer { answer: Some(Answer::Archive(chunk)) });
+        while let Some(chunk) = archive.next().await.transpose()? {
+            if !chunk.is_empty() {
+                send(chunk.into()).await;
+            }
+        }
+        send(Vec::new()).await;
+        Ok(())
+    }
 }
 
 fn progress(output: &Output<PartAnswer>, activity: &str, bytes: u64) {
@@ -60,21 +84,24 @@ pub(crate) async fn execute(
     let view = backups.current_view().await?;
     // Do not fail yet if the repository is inaccessible, because duplicating a local copy does not need it.
     let access = backups.access(&view);
+    let is_worker = view.worker(backups.parts().node).is_some();
     drop(view);
+    let own_access = || if is_worker { Ok(None) } else { access.as_ref().map(Some).map_err(Clone::clone) };
     let reached = match first {
         Order::Probe(_) => output
-            .until_disconnected(backups.write(&access?, &Command::Lock, &|_| {}))
+            .until_disconnected(backups.write(&access.clone()?, &Command::Lock, &|_| {}))
             .await
             .map(|_| Reached::default()),
         Order::AllowPrune(_) => match backups.0.restores.try_write() {
             Ok(_) => Ok(Reached::default()),
             Err(_) => Err(PartError::RestoreRunning.into()),
         },
-        Order::Save(command) => save::save(backups, &access?, &command, commands).await,
-        Order::Fetch(command) => fetch::restore(backups, &access?, &command, commands).await,
-        Order::Drill(command) => fetch::test_restore(backups, &access?, &command, output).await,
+        Order::Save(command) => save::save(backups, own_access()?, &command, commands).await,
+        Order::Fetch(command) => fetch::restore(backups, own_access()?, &command, commands).await,
+        Order::Drill(command) => fetch::test_restore(backups, &access.clone()?, &command, output).await,
         Order::Duplicate(command) => output.until_disconnected(duplicate::duplicate(backups, &command, output)).await,
-        Order::CatchUp(_)
+        Order::Archive(_)
+        | Order::CatchUp(_)
         | Order::Settle(_)
         | Order::Freeze(_)
         | Order::Upload(_)

@@ -27,8 +27,8 @@ use jaco_volumes::Output;
 
 use crate::catalog::Catalog;
 use crate::error::RestoreError;
-use crate::lockstep::PartCall;
 use crate::ownership::Labels;
+use crate::relay::RelayedPart;
 use crate::{Backups, Report, copies, done, event, join_errors, reporter, results, time_text};
 
 /// What a restore will do.
@@ -237,7 +237,18 @@ impl Restore<'_> {
         let mut fetches = Vec::new();
         for (node, command) in by_node {
             fetches.push(async move {
-                let mut call = PartCall::open(self.backups, view, node, name.as_str()).await?;
+                let transfer = jaco_types::VolumeTransfer {
+                    destination: node,
+                    source: None,
+                    volumes: command.volumes.iter().map(|volume| volume.engine_name.clone()).collect(),
+                    deployments: [name.clone()].into(),
+                    identity: self.requester.identity.clone(),
+                    started_at_ms: view.now_ms(),
+                };
+                if let Some(transaction) = jaco_controlplane::begin_transfer(view, transfer) {
+                    self.backups.parts().store.propose(transaction).await.map_err(|error| error.user_error())?;
+                }
+                let mut call = RelayedPart::open(self.backups, view, node, name.as_str()).await?;
                 call.step(first_command(command), report).await.map(|_| call)
             });
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_state::View;
-use jaco_types::{BackupSubject, DeploymentName, Node, NodeId, SavedVolume, UserError, size_text};
+use jaco_types::{BackupSubject, DeploymentName, NodeId, SavedVolume, UserError, size_text};
 
 use crate::catalog::{DAMAGED_TAG, SavedDeployment};
 use crate::error::BackupError;
@@ -135,7 +135,7 @@ type Saved = (String, SavedVolume);
 fn by_node<'s>(backups: &Backups, view: &View, saved: &'s SavedDeployment) -> BTreeMap<NodeId, Vec<&'s Saved>> {
     let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for entry in &saved.volumes {
-        let node = view.list::<Node>().find(|node| node.hostname.as_str() == entry.1.host && !view.is_lost(node.id));
+        let node = view.managers().find(|node| node.hostname.as_str() == entry.1.host && !view.is_lost(node.id));
         by_node.entry(node.map_or(backups.parts().node, |node| node.id)).or_default().push(entry);
     }
     by_node

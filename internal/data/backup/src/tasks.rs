@@ -11,8 +11,8 @@ use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{self, backup_task_request};
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, Node, Stored,
-    UserError, size_text,
+    Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, Stored, UserError,
+    size_text,
 };
 use jaco_volumes::Output;
 use tokio::time::Instant;
@@ -264,7 +264,7 @@ fn summary(subject: &BackupSubject, outcome: &Outcome) -> String {
 async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<String, UserError> {
     let access = backups.access(view)?;
     report("repository", "deleting old backups", 0);
-    for node in view.list::<Node>().filter(|node| !view.is_lost(node.id)) {
+    for node in view.managers().filter(|node| !view.is_lost(node.id)) {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::AllowPrune(Default::default()), report).await?;
     }

@@ -10,3 +10,4 @@ mod repository;
 mod restores;
 mod rig;
 mod schedules;
+mod workers;

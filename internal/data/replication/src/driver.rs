@@ -15,7 +15,6 @@ use crate::local::{Action, LocalCopy, Workload};
 /// Far above the minor numbers that operators and other tools choose for their own DRBD devices.
 const FIRST_MINOR: u32 = 100_000;
 pub(crate) const MINORS: RangeInclusive<u32> = FIRST_MINOR..=FIRST_MINOR + u8::MAX as u32;
-const FIRST_PORT: u16 = 7800;
 
 /// The directory for mount points and other state that a reboot must delete.
 pub(crate) const RUNTIME: &str = "/run/jaco-volumes";
@@ -40,7 +39,7 @@ pub struct Resource {
 impl Resource {
     /// Returns the settings of `volume` on `node`.
     pub fn new(view: &View, volume: &ReplicatedVolume, node: NodeId) -> Resource {
-        let port = FIRST_PORT + u16::from(volume.number);
+        let port = volume.port();
         let address = |node| Some(SocketAddrV4::new(view.on_node::<MeshPeer>(node).next()?.address, port));
         Resource {
             name: volume.copy_name(node),

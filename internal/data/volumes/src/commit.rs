@@ -5,11 +5,13 @@
 
 use std::time::Duration;
 
+use jaco_proto::v1;
 use jaco_scheduler::intent::{VolumeMove, find_node};
 use jaco_state::{ProposeError, Retry, Store, UpdateError, View, update};
 use jaco_types::{Hostname, Node, NodeId, UserError};
 
 use crate::error::MoveError;
+use crate::node::Peers;
 
 /// Delay between attempts to reach a leader.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -70,6 +72,33 @@ async fn resolve_outcome(store: &dyn Store, planned: &VolumeMove, identity: &str
                 return Err(ProposeError::OutcomeUnknown.user_error());
             }
             Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Has the leader commit a worker's move. The leader's transaction and its cancellation both delete the move's transfer
+/// record, so the call can be repeated until it has a response.
+pub(crate) async fn commit_through_leader(
+    store: &dyn Store,
+    peers: &dyn Peers,
+    PlannedMove { volume, to, planned, .. }: &PlannedMove,
+) -> Result<(), UserError> {
+    let request = v1::CommitMoveRequest {
+        volume: volume.clone(),
+        destination: to.id.0,
+        volumes: planned.volumes.iter().cloned().collect(),
+        services: planned.services.iter().map(ToString::to_string).collect(),
+    };
+    loop {
+        let has_ended = peers.commit_move(request.clone()).await.is_ok();
+        match store.linearizable_view().await {
+            Ok(view) if planned.is_committed(&view) => return Ok(()),
+            Ok(_) if has_ended => return Err(MoveError::PlanChanged.into()),
+            // As in `resolve_outcome`, the state file protects the source copy.
+            Err(ProposeError::Stopped | ProposeError::NodeRemoved) => {
+                return Err(ProposeError::OutcomeUnknown.user_error());
+            }
+            Ok(_) | Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }

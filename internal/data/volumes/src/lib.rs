@@ -101,7 +101,7 @@
 //! `sync_passes.rs` decides how many sync passes to run. `restore_target.rs` finds the volume that a restore writes to.
 //! `staging.rs` and `frozen_backup.rs` take point-in-time copies of volumes without stopping containers. `previews.rs`
 //! deletes the data of ended previews (temporary copies of a deployment), and `compose.rs` finds volumes that Docker
-//! Compose left behind.
+//! Compose left behind. `workers.rs` has the steps that a manager takes for a worker, which cannot write as an operator.
 
 mod command;
 mod commit;
@@ -118,6 +118,7 @@ mod staging;
 mod sync_passes;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -265,6 +266,16 @@ impl Volumes {
         Err(OwnedByOtherDeployment { volume: volume.to_owned(), owner, advice }.into())
     }
 
+    async fn delete_record(&self, command: &Command, node: NodeId) -> Result<(), UserError> {
+        let forget =
+            |view: &View| Ok::<_, UserError>(delete_copy_record(view, &command.volume, node, &command.identity));
+        update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
+    }
+
+    fn is_worker(&self) -> bool {
+        self.store.view().worker(self.node).is_some()
+    }
+
     async fn execute(
         &self,
         command: &Command,
@@ -280,9 +291,8 @@ impl Volumes {
             Verb::Restore(restore) => output.until_disconnected(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
                 output.until_disconnected(self.disk.remove(name)).await?;
-                let forget =
-                    |view: &View| Ok::<_, UserError>(delete_copy_record(view, name, self.node, &command.identity));
-                update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
+                // A worker cannot write as an operator, so the manager that sent the command deletes its record.
+                if self.is_worker() { Ok(()) } else { self.delete_record(command, self.node).await }
             }
             Verb::CopyFromCompose(source) => {
                 output.progress(&format!("copying {}", source.name), 0);
@@ -293,7 +303,10 @@ impl Volumes {
                 output.progress("committing the move", 0);
                 // `copied` owns the lock, which must be held until the commit's outcome is known, so the commit
                 // continues even if the client disconnects.
-                let committed = commit::commit(&*self.store, &copied.planned_move, &command.identity).await;
+                let committed = match self.is_worker() {
+                    true => commit::commit_through_leader(&*self.store, &*self.peers, &copied.planned_move).await,
+                    false => commit::commit(&*self.store, &copied.planned_move, &command.identity).await,
+                };
                 copied.end().await;
                 committed
             }

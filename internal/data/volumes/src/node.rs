@@ -113,6 +113,8 @@ pub trait Staged: Send {
     fn refresh(&mut self, pass: SyncPass) -> Call<'_, ()>;
     /// Returns the copy as a tar archive.
     fn pack(&mut self) -> Call<'_, ChunkStream<'_>>;
+    /// Fills a scratch volume from a tar archive.
+    fn unpack<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()>;
     /// Deletes the copy. If that fails, or the daemon dies first, the node deletes it later.
     fn discard(self: Box<Self>) -> Call<'static, ()>;
     /// Keeps the copy for the next backup if the node has ample disk space, and deletes it otherwise.
@@ -135,4 +137,8 @@ pub trait Peers: Send + Sync + 'static {
         node: &'a Node,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
     ) -> Call<'a, CallResponses<v1::ReceiveVolumeResponse>>;
+    /// Calls [`crate::Volumes::end_move_of`] on the leader. Only a worker does.
+    fn commit_move(&self, _request: v1::CommitMoveRequest) -> Call<'_, ()> {
+        Box::pin(async { Err(jaco_state::ProposeError::NoLeader.user_error()) })
+    }
 }

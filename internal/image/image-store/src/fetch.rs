@@ -181,8 +181,9 @@ impl Images {
         let request = BlobRequest::FromUpstream { digest, size, repository: repository? };
         let view = self.store.view();
         let mut delegates = ranked(&view, self.node, &digest.to_string());
-        delegates
-            .truncate(delegates.iter().position(|node| node.id == self.node).unwrap_or(0).min(MAX_UPSTREAM_DELEGATES));
+        let unranked = if view.worker(self.node).is_some() { MAX_UPSTREAM_DELEGATES } else { 0 };
+        let rank = delegates.iter().position(|node| node.id == self.node).unwrap_or(unranked);
+        delegates.truncate(rank.min(MAX_UPSTREAM_DELEGATES));
         for node in delegates {
             if !failed.contains(&node.id)
                 && let Some(found) = self.request_from(node, request.clone(), UPSTREAM_TIMEOUT).await

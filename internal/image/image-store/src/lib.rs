@@ -13,6 +13,7 @@
 //!   while an apply is about to add a reference.
 //! - Blobs never use the disk space that the cluster state needs.
 
+mod access;
 mod backup;
 mod cleanup;
 mod cluster;

@@ -67,21 +67,24 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, NeededImage> {
     all
 }
 
-/// Returns the responsive nodes in rendezvous hash order for `key`. Any two nodes have the same relative order in every
+/// Returns the responsive managers in rendezvous hash order for `key`. Any two nodes have the same relative order in every
 /// view, so nodes that query only their predecessors never deadlock.
 pub(crate) fn ranked<'v>(view: &'v View, local_node: NodeId, key: &str) -> Vec<&'v Node> {
     let is_responsive = |node: &&Node| {
         node.id == local_node
             || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_unresponsive())
     };
-    let mut nodes = Vec::from_iter(view.list::<Node>().filter(is_responsive));
+    let mut nodes = Vec::from_iter(view.managers().filter(is_responsive));
     nodes.sort_by_cached_key(|node| Digest::of(format!("{key} {}", node.id).as_bytes()));
     nodes
 }
 
 /// Whether this node must keep a complete copy. An image without an upstream registry is kept by all Raft voters. If
-/// there is only one voter, all nodes keep it, because that voter may be about to be replaced.
+/// there is only one voter, all managers keep it, because that voter may be about to be replaced.
 pub(crate) fn is_keeper(view: &View, local_node: NodeId, voters: &[NodeId], image: &Image) -> bool {
+    if view.worker(local_node).is_some() {
+        return false;
+    }
     let Some(repository) = &image.repository else { return voters.contains(&local_node) || voters.len() < 2 };
     keepers(view, local_node, repository).any(|node| node.id == local_node)
 }

@@ -23,8 +23,8 @@ mod volume_names;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{
-    authorize_image_names, authorize_scope, check_split_database, confine_preview, drop_unsupported_restarts,
-    protect_used_paths,
+    adjust_role_constraints, authorize_image_names, authorize_scope, check_split_database, confine_preview,
+    drop_unsupported_restarts, protect_used_paths,
 };
 use jaco_proto::remark_to_wire;
 use jaco_proto::v1::{self, remark::Severity};
@@ -148,7 +148,8 @@ impl Admission {
         let seeds = project_files::add_to_spec(view, spec, request, decrypt_active)?;
         remarks.extend(seeds.remarks);
         protect_used_paths(view, spec);
-        remarks.extend(drop_unsupported_restarts(view, spec).map(|warning| remark_to_wire(Severity::Warning, warning)));
+        let warnings = [drop_unsupported_restarts(view, spec), adjust_role_constraints(view, spec)];
+        remarks.extend(warnings.into_iter().flatten().map(|warning| remark_to_wire(Severity::Warning, warning)));
         if request.is_second {
             other_deployments::reject_shared_data(view, spec)?;
         } else if request.compose_data() == v1::ComposeData::Unspecified && !request.is_preview {

@@ -172,7 +172,7 @@ impl Api {
     async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
         let leader = self.parts().consensus.status().leader;
         let mut responses = Vec::new();
-        for node in eligible_nodes(&Vec::from_iter(view.list::<Node>()), &job.architecture) {
+        for node in eligible_nodes(&Vec::from_iter(view.managers()), &job.architecture) {
             responses.push(async move {
                 let status_request = v1::BuilderStatusRequest {
                     deployment: job.deployment.to_string(),

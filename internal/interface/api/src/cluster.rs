@@ -111,6 +111,11 @@ impl Cluster for Api {
         .await
     }
 
+    async fn node_update(&self, request: Request<v1::NodeUpdateRequest>) -> RpcResult<v1::NodeOperationResponse> {
+        let actor = identity(&request)?;
+        respond(self.update_node(request.into_inner(), &actor)).await
+    }
+
     async fn node_remove(&self, request: Request<v1::NodeRemoveRequest>) -> RpcResult<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
         respond(async {
@@ -205,6 +210,15 @@ impl Cluster for Api {
                 None => v1::ClusterStatusResponse::default(),
             };
             caller.hide_details(&mut result.nodes);
+            // A worker knows only some of the other workers, and not who votes.
+            if self.parts().consensus.is_worker() {
+                let own = view.hostname(self.parts().node).map(ToString::to_string);
+                result
+                    .nodes
+                    .retain(|node| node.role() == v1::NodeRole::Manager || Some(&node.hostname) == own.as_ref());
+                let managers = result.nodes.iter_mut().filter(|node| node.role() == v1::NodeRole::Manager);
+                managers.for_each(|node| node.set_suffrage(v1::Suffrage::Unknown));
+            }
             Ok(result)
         })
         .await
@@ -257,6 +271,8 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
         grpc_address: node.grpc_address.clone(),
         status: v1::NodeState::from(status.map_or(NodeState::Joining, |status| status.state)).into(),
         suffrage: suffrage(consensus, node.id).into(),
+        role: v1::NodeRole::from(node.role).into(),
+        serves_ingress: node.serves_ingress(),
         version: node.version.clone(),
         last_seen_at_ms: consensus.last_seen_ms.get(&node.id).copied(),
         status_details: status
@@ -264,6 +280,7 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
             .unwrap_or_default()
             .into_iter()
             .chain(cordon)
+            .chain(node.is_demoting.then(|| ("demoting".to_owned(), "this node is leaving the Raft group".to_owned())))
             .chain(clone_status::details(view, &consensus.findings, node))
             .collect(),
     }

@@ -63,6 +63,11 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Discards this host's cluster membership, as a removed node does. The daemon then rebuilds all its components.
     fn reset(&self);
+
+    /// Returns whether the daemon runs as a worker.
+    fn is_worker(&self) -> bool {
+        false
+    }
 }
 
 /// Reports this daemon's health to operators.
@@ -167,6 +172,9 @@ pub trait Containers: Send + Sync + 'static {
 
 /// Provides access to this node's WireGuard mesh and ingress (the built-in reverse proxy).
 pub trait NodeNetwork: Send + Sync + 'static {
+    /// Writes a worker's address records, on the leader.
+    fn change_addresses(&self, worker: NodeId, request: v1::AddressRequest) -> BoxFuture<'_, Result<(), UserError>>;
+
     /// Measures the path to every other node. With `quick`, skips the throughput test.
     fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
 

@@ -83,9 +83,19 @@ impl Api {
                 .map_err(|error| to_status(&error));
         }
         let view = self.linearizable_view().await.map_err(|error| to_status(&error))?;
-        let prepared = requester(&view, &start.identity)
+        // A worker has no tokens, and relies on the check that the calling manager has made.
+        let is_worker = self.parts().consensus.is_worker();
+        let exec_requester = match is_worker {
+            true => Ok(jaco_types::Requester { identity: start.identity, ..jaco_types::Requester::local() }),
+            false => requester(&view, &start.identity),
+        };
+        let mut prepared = exec_requester
             .and_then(|exec_requester| prepare(&view, &exec_requester, command))
             .map_err(|error| to_status(&error))?;
+        // With its partial view, a worker may prefer another node for a one-off container.
+        if is_worker && matches!(prepared.start.action, Some(Action::Run(_))) {
+            prepared.node = self.parts().node;
+        }
         if prepared.node != self.parts().node {
             let text = format!("replica {} has been rescheduled to another node; try again", prepared.start.target);
             return Err(to_status(

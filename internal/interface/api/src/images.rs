@@ -133,19 +133,23 @@ impl Api {
     /// Serves [`read_image_blob`].
     pub(crate) async fn send_image_blob(
         &self,
-        request: Option<v1::ImageBlobRequest>,
+        request: BlobRequest,
     ) -> Result<ResponseStream<v1::ImagePiece>, UserError> {
-        let v1::ImageBlobRequest { digest, repository, size, stand_in_for } = request.unwrap_or_default();
-        let digest = digest.parse()?;
-        let request = match Repository::of(&repository) {
-            Some(repository) => BlobRequest::FromUpstream { digest, size, repository },
-            None if stand_in_for.is_empty() => BlobRequest::Present(digest),
-            None => BlobRequest::Substitute { image: digest, architecture: stand_in_for },
-        };
         let chunks = self.parts().images()?.serve(request).await?;
         let chunks = chunks.map_ok(|data| v1::ImagePiece { data }).map_err(|error| to_status(&error.into()));
         Ok(Box::pin(stream::iter([Ok(v1::ImagePiece::default())]).chain(chunks)))
     }
+}
+
+/// Parses the first message of `Internal.ReadImageBlob`.
+pub(crate) fn blob_request(request: v1::ImageBlobRequest) -> Result<BlobRequest, UserError> {
+    let v1::ImageBlobRequest { digest, repository, size, stand_in_for } = request;
+    let digest = digest.parse()?;
+    Ok(match Repository::of(&repository) {
+        Some(repository) => BlobRequest::FromUpstream { digest, size, repository },
+        None if stand_in_for.is_empty() => BlobRequest::Present(digest),
+        None => BlobRequest::Substitute { image: digest, architecture: stand_in_for },
+    })
 }
 
 /// Reads an image blob from another node. Returns as soon as that node starts sending.

@@ -133,9 +133,3 @@ impl NodeHandler for v1::PurgeLogsRequest {
         api.parts().logs.purge(self).await
     }
 }
-
-impl NodeHandler for v1::CopyLogsRequest {
-    async fn reply(self, api: &Api) -> Result<v1::LogCursor, UserError> {
-        api.parts().logs.store_copy(self).await
-    }
-}

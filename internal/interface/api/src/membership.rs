@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use jaco_controlplane::JoinRequest;
+use jaco_controlplane::{JoinRequest, NodeUpdate};
 use jaco_identity::{Certificate, CertificateRequest, EncryptionPublicKey, JoinSecret, JoinedNode};
 use jaco_proto::v1;
-use jaco_state::{Leadership, RequestId};
+use jaco_state::{Leadership, RequestId, View};
 use jaco_types::{
-    ErrorCode, Hostname, InvalidName, JoinToken, Node, NodeId, NodeOperationKind, NodeText, PublicName, UserError,
+    ErrorCode, Hostname, InvalidName, JoinToken, Node, NodeId, NodeOperationKind, NodeRole, NodeText, PublicName,
+    UserError,
 };
 
 use crate::Api;
@@ -65,6 +66,9 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         architecture: String::new(),
         public_addresses: Default::default(),
         cordoned: false,
+        role: Default::default(),
+        is_demoting: false,
+        has_ingress: false,
         resources: Default::default(),
     };
     let token_hash = secret.hash().to_string();
@@ -77,6 +81,11 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         feature_level: request.feature_level,
         encryption_key: seal_key,
     })
+}
+
+fn node_role(number: i32) -> Result<NodeRole, UserError> {
+    let role = v1::NodeRole::try_from(number).ok().and_then(|role| role.try_into().ok());
+    role.ok_or_else(|| invalid("role", "must be manager or worker"))
 }
 
 fn node_key(node: JoinedNode) -> v1::NodeKey {
@@ -96,11 +105,13 @@ impl Api {
         let mut attempts = 0;
         loop {
             let leader = match self.admit(request.clone()).await {
-                Err(error) if error.code == ErrorCode::NoLeader => self.remote_leader().ok_or(error)?,
+                Err(error) if error.code == ErrorCode::NoLeader => {
+                    self.remote_leader(&self.parts().store.view()).ok_or(error)?.id
+                }
                 result => return result,
             };
             attempts += 1;
-            match self.call_node(leader.id, request.clone()).await {
+            match self.call_node(leader, request.clone()).await {
                 Err(error)
                     if attempts < MAX_JOIN_ATTEMPTS
                         && matches!(error.code, ErrorCode::NoLeader | ErrorCode::Unreachable) => {}
@@ -109,10 +120,10 @@ impl Api {
         }
     }
 
-    fn remote_leader(&self) -> Option<Node> {
-        let store = &self.parts().store;
-        let Leadership::Follower { leader: Some(leader) } = store.leadership() else { return None };
-        store.view().get::<Node>(&leader.to_string()).cloned()
+    /// Returns the leader's record, if it is another node.
+    pub(crate) fn remote_leader<'a>(&self, view: &'a View) -> Option<&'a Node> {
+        let Leadership::Follower { leader: Some(leader) } = self.parts().store.leadership() else { return None };
+        view.get(&leader.to_string())
     }
 
     /// Admits a node, if this node is the leader.
@@ -126,6 +137,7 @@ impl Api {
             peers: joined.nodes.iter().map(|node| node.address.clone()).collect(),
             nodes: joined.nodes.into_iter().map(node_key).collect(),
             serves_ipv6: joined.serves_ipv6,
+            is_worker: joined.is_worker,
         })
     }
 
@@ -140,19 +152,36 @@ impl Api {
         }
         let enrollment = self.parts().enrollment()?;
         let validity = Duration::from_millis(request.ttl_ms);
-        let token: JoinToken = enrollment.issue_join_token(&request.token_hash, validity, actor, request_id).await?;
+        let role = if request.role == 0 { NodeRole::Manager } else { node_role(request.role)? };
+        let token: JoinToken =
+            enrollment.issue_join_token(&request.token_hash, (validity, role), actor, request_id).await?;
         let view = self.parts().store.view();
         let ca_certificate = jaco_controlplane::ca_certificate_pem(&view)?;
         let fingerprint = Certificate::from_pem(&ca_certificate).map(|certificate| certificate.fingerprint());
         let local_node = self.parts().node;
-        let mut nodes: Vec<&Node> = view.list::<Node>().collect();
+        let mut nodes: Vec<&Node> = view.managers().collect();
         nodes.sort_by_key(|node| (node.id != local_node, node.hostname.clone()));
         Ok(v1::IssueJoinTokenResponse {
             expires_at_ms: token.expires_at_ms,
             peer_addrs: nodes.into_iter().map(|node| node.grpc_address.clone()).collect(),
             ca_fingerprint: fingerprint.map(|fingerprint| fingerprint.to_string()).unwrap_or_default(),
             ca_certificate,
+            role: v1::NodeRole::from(token.role).into(),
         })
+    }
+
+    pub(crate) async fn update_node(
+        &self,
+        request: v1::NodeUpdateRequest,
+        actor: &str,
+    ) -> Result<v1::NodeOperationResponse, UserError> {
+        let (host, id) = (hostname(&request.hostname)?, crate::request_id::request_id(request.request_id)?);
+        let change = match request.change.ok_or_else(|| invalid("change", "set `role` or `ingress`"))? {
+            v1::node_update_request::Change::Role(role) => NodeUpdate::Role(node_role(role)?),
+            v1::node_update_request::Change::Ingress(has_ingress) => NodeUpdate::Ingress(has_ingress),
+        };
+        self.parts().enrollment()?.update_node(&host, change, actor, id).await?;
+        Ok(v1::NodeOperationResponse { hostname: host.to_string() })
     }
 
     pub(crate) async fn operate_node(

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use jaco_proto::{InternalRequest, decode_response, v1};
 use jaco_state::{Leadership, View};
@@ -13,6 +12,9 @@ use jaco_types::{ErrorCode, Node, NodeId, UserError};
 
 use crate::Api;
 use crate::daemon::{OtherNodes, Responses};
+
+/// Limits the connections and the memory of a request to all nodes.
+const MAX_CONCURRENT_NODES: usize = 64;
 
 /// Sends a request to another node.
 pub async fn call_node<Q: InternalRequest>(
@@ -82,7 +84,7 @@ impl Api {
                 (node, self.call_node(node.id, request).await)
             });
         }
-        join_all(replies).await
+        futures_util::stream::iter(replies).buffered(MAX_CONCURRENT_NODES).collect().await
     }
 }
 

@@ -5,10 +5,13 @@
 //! immediately: they are accepted only from nodes that are in this node's copy of the cluster state, or that such a
 //! node has confirmed ([`KnownNodes`]).
 //!
-//! [`caller`] implements these checks, and [`calls`] dispatches each call to its handler.
+//! [`caller`] implements these checks, [`permissions`] lists the calls of each role, and [`calls`] dispatches each call
+//! to its handler.
 
 mod caller;
 mod calls;
+mod permissions;
+mod workers;
 
 use std::sync::Arc;
 
@@ -16,12 +19,13 @@ use jaco_consensus::PeerService;
 use jaco_controlplane::{KnownNodes, SessionTable};
 use jaco_proto::to_status;
 use jaco_state::Store;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, NodeRole, UserError};
+use jaco_workers::Dispatcher;
 use tonic::Status;
 
 use crate::Api;
 
-/// The dependencies of the service.
+/// The dependencies of the service on a manager.
 pub struct InternalParts {
     /// The replicated store, which lists the cluster's nodes.
     pub store: Arc<dyn Store>,
@@ -34,7 +38,10 @@ pub struct InternalParts {
 /// The `Internal` service. Cheap to clone.
 #[derive(Clone)]
 pub struct InternalApi {
-    parts: Arc<InternalParts>,
+    store: Arc<dyn Store>,
+    /// `None` on a worker.
+    raft: Option<Arc<InternalParts>>,
+    dispatcher: Option<Dispatcher>,
     /// `None` if the store runs without a daemon, as in benchmarks.
     daemon: Option<Api>,
     sessions: Option<SessionTable>,
@@ -43,7 +50,20 @@ pub struct InternalApi {
 impl InternalApi {
     /// Builds the service from its parts.
     pub fn new(parts: InternalParts) -> Self {
-        InternalApi { parts: Arc::new(parts), daemon: None, sessions: None }
+        let store = Arc::clone(&parts.store);
+        InternalApi { store, raft: Some(Arc::new(parts)), dispatcher: None, daemon: None, sessions: None }
+    }
+
+    /// Builds the service of a worker.
+    pub fn of_worker(api: Api) -> Self {
+        let store = Arc::clone(&api.parts().store);
+        InternalApi { store, raft: None, dispatcher: None, daemon: Some(api), sessions: None }
+    }
+
+    /// Enables the calls through which workers read and write the cluster state.
+    #[must_use]
+    pub fn with_dispatcher(self, dispatcher: Dispatcher) -> Self {
+        InternalApi { dispatcher: Some(dispatcher), ..self }
     }
 
     /// Enables sessions, the heartbeat streams that other nodes open to the leader.
@@ -56,6 +76,18 @@ impl InternalApi {
     #[must_use]
     pub fn with_daemon(self, api: Api) -> Self {
         InternalApi { daemon: Some(api), ..self }
+    }
+
+    fn role(&self) -> NodeRole {
+        if self.raft.is_some() { NodeRole::Manager } else { NodeRole::Worker }
+    }
+
+    fn raft(&self) -> Result<&InternalParts, Status> {
+        self.raft.as_deref().ok_or_else(|| Status::unimplemented("a worker is not a Raft member"))
+    }
+
+    fn dispatcher(&self) -> Result<&Dispatcher, Status> {
+        self.dispatcher.as_ref().ok_or_else(store_only_error)
     }
 
     fn daemon(&self) -> Result<&Api, Status> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
-use jaco_types::{NodeState, StoreUsage, UserError};
+use jaco_types::{NodeRole, NodeState, StoreUsage, UserError};
 use serde::Serialize;
 
 use super::{node_state, out_of_range, pairs, upper};
@@ -18,6 +18,8 @@ pub struct NodeView {
     pub grpc_address: String,
     pub status: NodeState,
     pub suffrage: &'static str,
+    pub role: NodeRole,
+    pub ingress: bool,
     pub version: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_seen_at: Option<String>,
@@ -25,11 +27,26 @@ pub struct NodeView {
     pub status_details: BTreeMap<String, String>,
 }
 
+impl NodeView {
+    /// Returns a manager's suffrage, or that the node is a worker.
+    pub(crate) fn role_column(&self) -> String {
+        match (self.role, self.ingress) {
+            (NodeRole::Manager, _) => upper(self.suffrage),
+            (NodeRole::Worker, false) => "WORKER".to_owned(),
+            (NodeRole::Worker, true) => "WORKER+INGRESS".to_owned(),
+        }
+    }
+}
+
 impl TryFrom<v1::NodeInfo> for NodeView {
     type Error = UserError;
 
     fn try_from(wire: v1::NodeInfo) -> Result<Self, UserError> {
+        // An older daemon has only managers.
+        let role = NodeRole::try_from(wire.role()).unwrap_or_default();
         Ok(NodeView {
+            role,
+            ingress: wire.serves_ingress || role == NodeRole::Manager,
             status: node_state(wire.status)?,
             suffrage: suffrage(wire.suffrage)?,
             hostname: wire.hostname,
@@ -170,7 +187,7 @@ impl Printable for Cluster {
                 node.hostname,
                 node.address,
                 upper(node.status.as_str()),
-                upper(node.suffrage)
+                node.role_column()
             );
             if !node.status_details.is_empty() {
                 text += &format!(" {}", crate::text::one_line(&pairs(&node.status_details)));

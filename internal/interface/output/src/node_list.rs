@@ -34,7 +34,7 @@ impl Printable for NodeList {
                 one_line(&node.hostname),
                 one_line(&node.address),
                 format!("NODE_STATUS_{}", upper(node.status.as_str())),
-                upper(node.suffrage),
+                node.role_column(),
                 one_line(&node.version),
             ];
             cells.join("\t") + "\n"
@@ -48,7 +48,7 @@ impl Printable for NodeList {
         nodes.sort_by_key(|node| node.status == NodeState::Ready);
         for node in &nodes {
             let status = upper(node.status.as_str());
-            let suffrage = upper(node.suffrage);
+            let suffrage = node.role_column();
             table.row([node.hostname.clone(), status, suffrage, node.address.clone(), node.version.clone()]);
         }
         let nodes_with_details = nodes.iter().filter(|node| !node.status_details.is_empty());

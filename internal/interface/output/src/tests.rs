@@ -367,6 +367,8 @@ fn cluster_init_and_status() {
     let member = v1::NodeInfo {
         hostname: "n1".into(),
         address: "10.0.0.1:7001".into(),
+        role: v1::NodeRole::Manager.into(),
+        serves_ingress: true,
         grpc_address: "10.0.0.1:7000".into(),
         status: v1::NodeState::Ready.into(),
         suffrage: v1::Suffrage::Voter.into(),

@@ -8,7 +8,7 @@ use jaco_controlplane::Encryption;
 use jaco_http_client::{Client, Proxies, printable};
 use jaco_proto::v1;
 use jaco_state::{Clock, RequestId, Retry, Store, UpdateError, View, update, update_once};
-use jaco_types::{ErrorCode, Node, Requester, SsoProvider, SsoRule, Token, UserError};
+use jaco_types::{ErrorCode, Requester, SsoProvider, SsoRule, Token, UserError};
 use jsonwebtoken::jwk::Jwk;
 use tokio::sync::Semaphore;
 
@@ -88,7 +88,7 @@ pub fn render(view: &View, provider: &SsoProvider) -> v1::SsoProvider {
         is_ci: provider.client.is_none(),
         redirect_uris: origins.map(|domain| flow::redirect_uri(&provider.name, domain)).collect(),
         rules: provider.rules.iter().map(rule).collect(),
-        server_addresses: view.list::<Node>().take(3).map(|node| node.grpc_address.clone()).collect(),
+        server_addresses: view.managers().take(3).map(|node| node.grpc_address.clone()).collect(),
         ca_fingerprint: jaco_controlplane::ca_fingerprint(view).unwrap_or_default(),
     }
 }

@@ -26,7 +26,7 @@ pub trait IssuerNetwork: Send + Sync {
 pub fn nodes_to_confirm(view: &View, local_node: NodeId) -> Vec<&Node> {
     let is_responsive =
         |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_unresponsive());
-    view.list::<Node>().filter(|node| node.id != local_node && is_responsive(node)).collect()
+    view.list::<Node>().filter(|node| node.id != local_node && node.serves_ingress() && is_responsive(node)).collect()
 }
 
 /// The dependencies that the leader needs to obtain certificates.

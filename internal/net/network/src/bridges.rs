@@ -18,11 +18,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ipnet::{Ipv4Net, Ipv6Net};
+use jaco_proto::v1::address_request::Change;
 use jaco_runtime::engine::Network;
 use jaco_runtime::{Engine, NetworkError};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
-    ClusterMeta, ExternalNetwork, Ipv6Range, NetworkScope, NetworkSpec, NodeId, ReplicaDesired, Subnet, label,
+    ClusterMeta, ErrorCode, ExternalNetwork, Ipv6Range, NetworkScope, NetworkSpec, NodeId, ReplicaDesired, Subnet,
+    label,
 };
 use tokio::sync::OwnedMutexGuard;
 
@@ -66,7 +68,14 @@ pub(crate) fn needed_networks(view: &View, node: NodeId) -> Option<BTreeMap<Netw
 /// Returns a replica's networks. Their settings come from the active revision, because replicas of all revisions share
 /// one bridge.
 pub(crate) fn replica_networks(view: &View, replica: &ReplicaDesired) -> Option<Vec<(NetworkScope, NetworkSpec)>> {
-    let (spec, service) = spec_of(view, replica)?;
+    spec_of(view, replica).map(|(spec, service)| service_networks(view, spec, service))
+}
+
+pub(crate) fn service_networks(
+    view: &View,
+    spec: &jaco_types::DeploymentSpec,
+    service: &jaco_types::ServiceSpec,
+) -> Vec<(NetworkScope, NetworkSpec)> {
     let networks = spec.networks_of(service).into_iter().map(|network| {
         let revisions = view.active_spec(&spec.name).into_iter().chain([spec]);
         let mut settings = revisions.filter_map(|spec| spec.networks.get(&network.key));
@@ -78,7 +87,7 @@ pub(crate) fn replica_networks(view: &View, replica: &ReplicaDesired) -> Option<
         }
         (network.scope, settings)
     });
-    Some(networks.collect())
+    networks.collect()
 }
 
 impl Bridges {
@@ -262,6 +271,15 @@ impl Bridges {
             let avoid: Vec<Ipv4Net> =
                 other_networks.filter_map(|network| network.subnet).chain(rejected.iter().copied()).collect();
             let _guard = self.allocation_lock.lock().await;
+            if let Some(allocator) = &self.shared.options.allocator {
+                let (change, routes) =
+                    (Change::Allocate(scope.engine_name()), self.shared.local.borrow().host_routes.clone());
+                allocator.request(&**store, change, (&routes, &avoid)).await.map_err(|error| {
+                    let is_final = error.code == ErrorCode::SubnetPoolExhausted;
+                    if is_final { NetworkError::Failed(error) } else { NetworkError::NotReady(error) }
+                })?;
+                return Ok(assign::subnet_in(&store.view(), &key)?.clone());
+            }
             let retry = Retry { attempts: MAX_ALLOCATION_ATTEMPTS, ..Retry::default() };
             update(store, retry, |view| self.addresses(view, cluster).allocate(scope, spec, &avoid)).await.map_err(
                 |error| match error {

@@ -20,7 +20,7 @@ use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub(crate) use syn_filter::SynFilter;
 pub(crate) use table::TAILSCALE_PORT;
-pub use table::{Bridge, KernelPort, Policy};
+pub use table::{Bridge, KernelPort, Policy, WorkerAccess};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
 /// Maximum number of reads before the table counts as modified. A listing can miss entries while another process

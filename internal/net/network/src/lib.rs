@@ -17,6 +17,7 @@
 //! - the firewall, the mesh and DNS never wait for Docker or for a leader.
 
 mod addresses;
+mod allocator;
 mod bridges;
 mod callers;
 mod discovery;
@@ -44,7 +45,9 @@ mod shared;
 mod tcp_sockets;
 #[cfg(test)]
 mod testing;
+mod workers;
 
+pub use allocator::AddressAllocator;
 pub use discovery::{Discovery, MeshCheck, PeerCheck};
 pub use dns::link::{DnsService, DnsUpdate, DnsUpdates, ResolverLink};
 pub use dns::server::DnsSockets;
@@ -60,3 +63,4 @@ pub use probe::Path;
 pub use redirects::ResolvedAddresses;
 pub use sandboxes::SandboxNetwork;
 pub use shared::Options;
+pub use workers::change_addresses;

@@ -14,6 +14,7 @@ mod records;
 mod redirects;
 #[cfg(test)]
 mod testing;
+mod unused_subnets;
 
 use std::io;
 use std::sync::Arc;
@@ -103,6 +104,8 @@ pub(crate) fn spawn(
             first_pass
         );
     });
+    let body = unused_subnets::Pass::new(Arc::clone(&shared.options.store));
+    supervisor.spawn_loop(slow("network-unused-subnets"), Wake::new(), body);
     let body = container_routes::Pass::new(Arc::clone(shared), Arc::clone(host));
     components.spawn(supervisor, fast("network-routes"), body, async |components, wake| {
         tokio::join!(

@@ -12,11 +12,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jaco_state::View;
 use jaco_types::ranges::{is_strict_subnet, overlap};
-use jaco_types::{AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, Stored, Subnet};
+use jaco_types::{
+    AddressBlock, ClusterMeta, MeshPeer, NetworkScope, Node, NodeId, NodeStatus, ReplicatedVolume, Stored, Subnet,
+};
 
 use crate::addresses::is_member;
 use crate::dns::table::NameTable;
-use crate::firewall::{Bridge, Policy};
+use crate::firewall::{Bridge, Policy, WorkerAccess};
 use crate::helper::ContainerRoutes;
 use crate::local::{ContainerInstance, LocalContainer, LocalState};
 use crate::mesh::config::{MTU, MeshConfig, Peer};
@@ -63,6 +65,7 @@ pub(crate) fn render(
         masked_gateways: ports::masked_gateways(&input),
         unmasked_containers: ports::unmasked_containers(&input),
         sandboxes: crate::sandboxes::policy(view),
+        workers: input.workers(),
     };
     let routes = local
         .containers()
@@ -159,6 +162,22 @@ impl<'a> Input<'a> {
         routes.filter(|route| {
             is_strict_subnet(*route, self.cluster.ipam_pool) || is_strict_subnet(*route, self.cluster.mesh_cidr)
         })
+    }
+
+    fn workers(&self) -> BTreeMap<Ipv4Addr, WorkerAccess> {
+        let access = |peer: &MeshPeer| {
+            let worker = self.view.worker(peer.node)?;
+            let shared =
+                self.view.list::<ReplicatedVolume>().filter(|own| own.has_role(self.node) && own.has_role(worker.id));
+            Some((
+                peer.address,
+                WorkerAccess {
+                    serves_ingress: worker.has_ingress,
+                    ports: shared.map(ReplicatedVolume::port).collect(),
+                },
+            ))
+        };
+        self.view.list::<MeshPeer>().filter(|peer| peer.node != self.node).filter_map(access).collect()
     }
 
     fn mesh(&self) -> Option<MeshConfig> {

@@ -44,6 +44,8 @@ pub struct Options {
     pub unavailable_ports: watch::Receiver<UnavailablePorts>,
     /// Receives the results of the mesh pings.
     pub pings: watch::Sender<PingResults>,
+    /// On a worker: the leader, which writes its address records.
+    pub allocator: Option<Arc<dyn crate::allocator::AddressAllocator>>,
 }
 
 pub(crate) struct Shared {

@@ -155,6 +155,7 @@ impl TestCluster {
 
     pub(crate) fn options(&self, node: u64, dir: &Path) -> Options {
         Options {
+            allocator: None,
             engine: FakeEngine::new(Arc::new(SystemClock::new())),
             store: self.0.clone(),
             node: NodeId(node),

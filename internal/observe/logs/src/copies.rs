@@ -27,17 +27,17 @@ const AVOID_PERIOD: Duration = Duration::from_secs(60);
 /// Fewer lines are not worth the compressor's memory.
 const MIN_LINES_TO_COMPRESS: usize = 64;
 
-/// Returns the node that receives the local node's next lines. `failed_at` records when each node last failed to accept
+/// Returns the manager that receives the local node's next lines. `failed_at` records when each node last failed to accept
 /// lines.
 fn receiver(view: &View, local_node: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> Option<Node> {
-    let peers = view.list::<Node>().filter(|node| node.id != local_node && !is_down(view, node.id));
+    let peers = view.managers().filter(|node| node.id != local_node && !is_down(view, node.id));
     peers.min_by_key(|node| (failed_at.get(&node.id), node.id.0.wrapping_sub(local_node.0))).cloned()
 }
 
 /// Returns whether a different node would receive the local node's lines if all nodes were healthy.
 fn is_fallback(view: &View, local_node: NodeId, receiver: &Node) -> bool {
     let distance = |node: &Node| node.id.0.wrapping_sub(local_node.0);
-    view.list::<Node>().any(|node| node.id != local_node && distance(node) < distance(receiver))
+    view.managers().any(|node| node.id != local_node && distance(node) < distance(receiver))
 }
 
 impl Logs {
@@ -113,10 +113,11 @@ impl Logs {
 
     /// Stores another node's lines. The response contains, for each log stream, the next sequence number that this node
     /// needs.
-    pub async fn store_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
+    pub async fn store_copy(&self, sender: NodeId, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
         let mut cursor = v1::LogCursor::default();
         for (log_stream, bytes) in request.blocks {
-            let stream_id = LogStreamId::parse(&log_stream).filter(|stream_id| stream_id.origin != self.parts().node);
+            let stream_id = LogStreamId::parse(&log_stream)
+                .filter(|stream_id| stream_id.origin == sender && sender != self.parts().node);
             let entries = blocking(move || Ok(decode(&bytes))).await?;
             let Some((stream_id, entries)) = stream_id.zip(entries) else {
                 return Err(LogError::UnreadableCopy.into());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, View};
 use jaco_types::{Hostname, Node, NodeId, NodeStatus, UserError};
@@ -19,6 +19,7 @@ use crate::{DetectionInputs, Selection, find};
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A node's last response is reused for this long, so that one late response does not clear its problems.
 const RESPONSE_TTL: Duration = Duration::from_secs(60);
+const MAX_CONCURRENT_QUERIES: usize = 64;
 
 /// Provides the data that only the daemon has.
 pub trait Sources: Send + Sync + 'static {
@@ -105,8 +106,8 @@ impl ProblemDetector {
         let mut cache = self.cache.lock().await;
         if cache.queried_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
             let peers = view.list::<Node>().filter(|node| node.id != self.node && is_responsive(node.id));
-            let responses =
-                join_all(peers.map(|node| async { (node.id, self.sources.fetch_health(node).await) })).await;
+            let requests = Vec::from_iter(peers.map(|node| async { (node.id, self.sources.fetch_health(node).await) }));
+            let responses: Vec<_> = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
             let now = Instant::now();
             cache
                 .responses

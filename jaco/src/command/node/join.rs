@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use jaco_client::secrets;
-use jaco_proto::v1::{IssueJoinTokenRequest, NodeJoinRequest, NodeState};
+use jaco_proto::v1::{NodeJoinRequest, NodeState};
 
 use crate::command::{BOOTSTRAP_TIMEOUT, SHORT_TIMEOUT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::join_token::{self, Role};
 use crate::systemd;
 use crate::text::parse_duration;
 use crate::view::node_list::{JoinToken, Joined};
@@ -18,7 +18,7 @@ use crate::wait::daemon_ready;
 /// Flags of `node join`.
 #[derive(Debug, Args)]
 pub struct JoinArguments {
-    /// API address of any cluster node.
+    /// API address of any manager.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_peer)]
     peer: String,
     /// Do not enable jacod to start at boot.
@@ -49,16 +49,14 @@ fn parse_peer(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) async fn issue_token(ttl: Duration, show_ca: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub(super) async fn issue_token(
+    ttl: Duration,
+    role: Role,
+    show_ca: bool,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let secret = secrets::new_token()?;
-    let request = IssueJoinTokenRequest {
-        token_hash: secret.hash().to_string(),
-        ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
-        request_id: None,
-    };
-    let response = client.issue_join_token(request, invocation.deadline(SHORT_TIMEOUT)).await?;
-    let token = secrets::join_token(&secret, &response.ca_fingerprint)?;
+    let (token, response) = join_token::issue(&client, role, ttl, invocation.deadline(SHORT_TIMEOUT)).await?;
     let needs_sudo = !rustix::process::geteuid().is_root() || std::path::Path::new("/usr/bin/sudo").exists();
     invocation.printer().show(&JoinToken { needs_sudo, ..JoinToken::new(token, response, show_ca) })
 }

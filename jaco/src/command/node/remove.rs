@@ -24,7 +24,11 @@ pub(super) async fn run(
         // Update the context before waiting, because the wait may fail if this client is connected to the removed node.
         invocation.replace_node_in_context(
             &removed.grpc_address,
-            remaining.into_iter().map(|node| node.grpc_address).collect(),
+            remaining
+                .into_iter()
+                .filter(|node| node.role() != jaco_proto::v1::NodeRole::Worker)
+                .map(|node| node.grpc_address)
+                .collect(),
         )?;
     }
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };

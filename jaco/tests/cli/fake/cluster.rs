@@ -63,6 +63,7 @@ impl Cluster for Service {
         self.0.check_change(request.request_id.clone())?;
         *self.0.join_token.lock().unwrap() = Some(request);
         let response = IssueJoinTokenResponse {
+            role: Default::default(),
             expires_at_ms: 1_700_000_000_000,
             peer_addrs: vec!["10.0.0.1:7000".into(), "10.0.0.2:7000".into()],
             ca_fingerprint: FINGERPRINT.into(),
@@ -99,6 +100,15 @@ impl Cluster for Service {
     }
 
     async fn node_drain(&self, request: Request<NodeDrainRequest>) -> Result<Response<NodeOperationResponse>, Status> {
+        let request = request.into_inner();
+        self.0.check_change(request.request_id)?;
+        Ok(Response::new(NodeOperationResponse { hostname: request.hostname }))
+    }
+
+    async fn node_update(
+        &self,
+        request: Request<NodeUpdateRequest>,
+    ) -> Result<Response<NodeOperationResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id)?;
         Ok(Response::new(NodeOperationResponse { hostname: request.hostname }))

@@ -48,7 +48,8 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
 
 fn consensus(Parts { base, control_plane, .. }: &Parts) -> ClusterConsensus {
     ClusterConsensus {
-        replicated_store: base.replicated_store.clone(),
+        node: base.node,
+        node_store: base.node_store.clone(),
         config: base.config.clone(),
         clock: Arc::clone(&base.clock),
         sessions: control_plane.sessions.clone(),
@@ -61,7 +62,7 @@ fn consensus(Parts { base, control_plane, .. }: &Parts) -> ClusterConsensus {
 fn diagnostics(Parts { base, monitoring, .. }: &Parts, logging: &Arc<Logging>) -> NodeDiagnostics {
     NodeDiagnostics {
         config: base.config.clone(),
-        replicated_store: base.replicated_store.clone(),
+        node_store: base.node_store.clone(),
         metrics: Arc::clone(&monitoring.metrics),
         applies: monitoring.applies.clone(),
         logging: Arc::clone(logging),

@@ -1,19 +1,22 @@
-//! Opens the store (this node's Raft copy of the cluster state) and connects it to the other nodes.
+//! Opens the store (a manager's Raft copy of the cluster state, or a worker's assignment) and connects it to the other nodes.
 
 use std::sync::Arc;
 
+use anyhow::Context;
 use jaco_client::NodeClient;
-use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
+use jaco_consensus::{Options as StoreOptions, PeerTransport, ReplicatedStore};
 use jaco_controlplane::{ClusterWrites, Encryption};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
 use jaco_types::{Node, NodeId};
+use jaco_workers::WorkerStore;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::daemon::parts::Base;
 use crate::metrics::CommitLatency;
 use crate::node_record::local_node_record;
+use crate::node_store::NodeStore;
 use crate::other_nodes::OtherDaemons;
 use crate::trust::Trust;
 
@@ -41,17 +44,21 @@ pub(super) async fn open(
     node: NodeId,
     membership: Option<&Membership>,
     commits: &CommitLatency,
-) -> Result<Base, OpenError> {
+) -> anyhow::Result<Base> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let mut options = store_options(&config, node, &clock, commits);
-    let replicated_store = match membership {
-        None => ReplicatedStore::open(options).await?,
+    let node_store = match membership {
+        None => NodeStore::Raft(ReplicatedStore::open(options).await?),
+        Some(Membership { trust, node_client, .. }) if trust.record.is_worker => {
+            let file = crate::role::prepare_worker(&config.data_dir).context("cannot prepare the data directory")?;
+            NodeStore::Worker(WorkerStore::open(file, Arc::new(node_client.clone())))
+        }
         Some(Membership { trust, node_client, .. }) => {
             options.transport = Arc::new(PeerTransport(node_client.clone()));
-            ReplicatedStore::open_joined(options, &trust.record).await?
+            NodeStore::Raft(ReplicatedStore::open_joined(options, &trust.record).await?)
         }
     };
-    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
+    let store = node_store.shared();
     if let Some(membership) = membership {
         pin_node_keys(&membership.node_client, &store);
     }
@@ -59,10 +66,11 @@ pub(super) async fn open(
         config,
         node,
         clock,
-        replicated_store,
         proxies: crate::proxies::from_environment(Arc::clone(&store)),
         store,
         peers: OtherDaemons(membership.map(|membership| membership.node_client.clone())),
+        node_store,
+        role_changed: CancellationToken::new(),
         supervisor: Supervisor::new(),
         rebuild: CancellationToken::new(),
         removed: CancellationToken::new(),

@@ -19,7 +19,7 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
         runtime: Arc::clone(&workload.runtime),
         logs: data.logs.clone(),
         sandboxes,
-        replicated_store: base.replicated_store.clone(),
+        node_store: base.node_store.clone(),
         peers: base.peers.clone(),
     });
     let detector =
@@ -29,7 +29,8 @@ pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: Com
     let ready = Arc::new(AtomicBool::new(false));
     let images = Arc::clone(&data.images);
     let metrics = Arc::new(Metrics::new(Sources {
-        replicated_store: base.replicated_store.clone(),
+        node: base.node,
+        node_store: base.node_store.clone(),
         scheduling: control_plane.scheduling.clone(),
         runtime: Arc::clone(&workload.runtime),
         data_plane: Arc::clone(&frontend.data_plane),

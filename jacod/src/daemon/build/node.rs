@@ -15,6 +15,8 @@ use jaco_volumes::Volumes;
 
 use super::base::Membership;
 use crate::daemon::parts::{Base, ControlPlane, Data, Frontend, Workload};
+use crate::network::LeaderAllocator;
+use crate::other_nodes::VolumePeers;
 use crate::stored_logs::LocalLogs;
 use crate::traffic::ClusterTraffic;
 use crate::volumes::LocalDisk;
@@ -52,6 +54,7 @@ pub(super) fn build(
         resolver: frontend.resolver.clone(),
         unavailable_ports: frontend.data_plane.unavailable_ports(),
         pings: frontend.routes.pings(),
+        allocator: base.node_store.worker().map(|store| Arc::new(LeaderAllocator(store.clone())) as _),
     });
     let traffic = ClusterTraffic {
         data_plane: Arc::clone(&frontend.data_plane),
@@ -69,7 +72,7 @@ pub(super) fn build(
 }
 
 fn data(base: &Base, encryption: Option<&Encryption>) -> Data {
-    let Base { config, node, clock, replicated_store, store, peers, proxies, .. } = base;
+    let Base { config, node, clock, node_store, store, peers, proxies, .. } = base;
     let blobs = Arc::new(Blobs::new(
         BlobDisk::new(&config.data_dir),
         config.blob_quota,
@@ -80,7 +83,7 @@ fn data(base: &Base, encryption: Option<&Encryption>) -> Data {
     ));
     let builder = Arc::new(builds::builder(config));
     let outbound = images::Outbound { peers: peers.clone(), proxies: proxies.clone() };
-    let images = images::build(config, replicated_store, clock, outbound, encryption.cloned());
+    let images = images::build(config, (*node, node_store), clock, outbound, encryption.cloned());
     let logs = stored_logs::build(config, *node, store, clock, peers.clone());
     let history = Arc::new(History::new(config.data_dir.join("history")));
     let local_logs = LocalLogs::new(logs.clone());
@@ -93,7 +96,7 @@ fn workload(
     data: &Data,
     traffic: ClusterTraffic,
 ) -> std::io::Result<Workload> {
-    let Base { config, node, replicated_store, store, peers, .. } = base;
+    let Base { config, node, node_store, store, peers, .. } = base;
     let discovery = Arc::clone(&traffic.discovery);
     let lease = LeaseHandle::default();
     let on_disk = runtime::OnDisk {
@@ -101,18 +104,25 @@ fn workload(
         images: images::options(config, &data.images),
         logs: Arc::clone(&data.local_logs),
     };
-    let runtime =
-        Arc::new(runtime::build(config, replicated_store, traffic, lease.clone(), encryption.cloned(), on_disk));
+    let runtime = Arc::new(runtime::build(
+        config,
+        (*node, Arc::clone(store)),
+        traffic,
+        lease.clone(),
+        encryption.cloned(),
+        on_disk,
+    ));
     let disk = Arc::new(LocalDisk(Arc::clone(&runtime)));
-    let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(peers.clone()));
+    let peers = VolumePeers { peers: peers.clone(), worker: node_store.worker().cloned() };
+    let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(peers));
     Ok(Workload { runtime, discovery, volumes, lease })
 }
 
 fn control_plane(base: &Base, encryption: Option<&Encryption>) -> ControlPlane {
-    let Base { node, clock, replicated_store, store, .. } = base;
+    let Base { node, clock, node_store, store, .. } = base;
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(store),
-        predecessor: Arc::new(replicated_store.clone()),
+        predecessor: Arc::new(node_store.clone()),
         local_node: *node,
         clock: Arc::new(BootClock),
         lease_terms: LeaseTerms::default(),

@@ -11,7 +11,7 @@ use crate::{dashboard_site, sandboxes};
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_control_socket(parts, api);
-    let Some(cluster) = &parts.cluster else { return };
+    let Some(cluster) = parts.cluster.as_ref().filter(|cluster| !cluster.trust.record.is_worker) else { return };
     let Parts { base, frontend, .. } = parts;
     spawn_api_tls(parts, cluster, api);
     crate::delivery::spawn(&base.supervisor, &cluster.git, api);

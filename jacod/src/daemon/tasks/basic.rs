@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_api::{Api, InternalApi, InternalParts, PortLimits, serve_nodes};
-use jaco_consensus::SelfCheck;
+use jaco_consensus::{ReplicatedStore, SelfCheck};
 use jaco_controlplane::{BootClock, KnownNodes, Renewal, SessionClient};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
+use jaco_workers::{Dispatcher, WorkerStore};
 
 use super::duplicate_tcp;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
 use crate::demand::{DEMAND_INTERVAL, DemandMeter};
 use crate::listeners::reject_all;
+use crate::node_store::NodeStore;
 use crate::sessions::{NodeReporter, SessionReceiver};
-use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
+use crate::stop_order::{API_TLS, DEMAND, DISPATCHER, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 use crate::{data_plane, startup_check};
 
 /// The interval at which the Raft task is pinged and its progress is reported to the watchdog.
@@ -23,7 +25,13 @@ const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
-    spawn_store_watch(&parts.base);
+    match &parts.base.node_store {
+        NodeStore::Raft(store) => spawn_store_watch(&parts.base, store),
+        NodeStore::Worker(store) => {
+            spawn_assignment(&parts.base, store);
+            spawn_reject_all(&parts.base, API_TLS, &parts.listeners.api);
+        }
+    }
     spawn_metrics(parts);
     let Some(cluster) = &parts.cluster else {
         spawn_reject_all(&parts.base, NODE_PORT, &parts.listeners.nodes);
@@ -40,14 +48,15 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
 }
 
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
-    let (dialer, store) = (cluster.node_client.clone(), base.replicated_store.clone());
+    let (dialer, store) = (cluster.node_client.clone(), base.node_store.clone());
+    let node = base.node;
     base.supervisor.spawn_loop(
         LoopSpec::new(UNUSED_CONNECTIONS, CONNECTION_CLEANUP_INTERVAL),
         Wake::new(),
         move |_context| {
             // Keep connections between voters open: over a long distance, a handshake would exhaust Raft's vote timeout.
-            let voters = Vec::from_iter(store.status().voters);
-            dialer.close_idle(if voters.contains(&store.node_id()) { &voters } else { &[] });
+            let voters = store.raft().map(|raft| raft.status().voters).unwrap_or_default();
+            dialer.close_idle(if voters.contains(&node) { &voters } else { &[] });
             std::future::ready(Ok::<(), std::convert::Infallible>(()))
         },
     );
@@ -55,8 +64,8 @@ fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
 
 /// Monitors the store. An I/O error in the Raft log or a snapshot stops the daemon, which could otherwise acknowledge
 /// writes without persisting them.
-fn spawn_store_watch(base: &Base) {
-    let (replicated_store, config) = (base.replicated_store.clone(), base.config.clone());
+fn spawn_store_watch(base: &Base, store: &ReplicatedStore) {
+    let (replicated_store, config) = (store.clone(), base.config.clone());
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
         let (replicated_store, config) = (replicated_store.clone(), config.clone());
         async move {
@@ -83,6 +92,41 @@ fn spawn_store_watch(base: &Base) {
     });
 }
 
+/// Receives a worker's assignment.
+fn spawn_assignment(base: &Base, store: &WorkerStore) {
+    let (store, config) = (store.clone(), base.config.clone());
+    base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
+        let (store, config) = (store.clone(), config.clone());
+        async move {
+            context
+                .shutdown
+                .run_until_cancelled(async { tokio::join!(store.run(), config.follow_cluster(&store)) })
+                .await;
+            Ok::<(), String>(())
+        }
+    });
+}
+
+/// Returns the node-to-node service of a manager, and starts the task that wakes its workers' streams.
+fn manager_service(parts: &Parts, cluster: &ClusterParts, raft: &ReplicatedStore, api: &Api) -> InternalApi {
+    let Parts { base, control_plane, .. } = parts;
+    let dispatcher = Dispatcher::new(raft.clone(), cluster.enrollment.encryption().clone());
+    let (running, clock) = (dispatcher.clone(), Arc::clone(&base.clock));
+    base.supervisor.spawn_service(DISPATCHER, OnExit::Restart(Backoff::default()), move |context| {
+        let (dispatcher, clock) = (running.clone(), Arc::clone(&clock));
+        async move {
+            context.shutdown.run_until_cancelled(dispatcher.run(&*clock)).await;
+            Ok::<(), String>(())
+        }
+    });
+    let joined = cluster.trust.record.nodes.clone();
+    let known_nodes = KnownNodes::new(base.node, Arc::new(raft.clone()), cluster.node_client.clone(), joined);
+    InternalApi::new(InternalParts { store: Arc::clone(&base.store), peers: Arc::new(raft.clone()), known_nodes })
+        .with_daemon(api.clone())
+        .with_sessions(control_plane.sessions.clone())
+        .with_dispatcher(dispatcher)
+}
+
 fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
     let metrics = Arc::clone(&monitoring.metrics);
     let listener = listeners.metrics.try_clone();
@@ -93,7 +137,7 @@ fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
     });
 }
 
-/// Closes all connections to `listen_addr` or `cluster_addr` while this node is not part of a cluster.
+/// Closes all connections to `listen_addr` or `cluster_addr` while this node does not serve that port.
 fn spawn_reject_all(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
     let listener = listener.try_clone();
     base.supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context| {
@@ -106,19 +150,12 @@ fn spawn_reject_all(base: &Base, name: &'static str, listener: &std::net::TcpLis
 }
 
 /// Serves the port for other nodes: Raft, heartbeats, certificates and logs.
-fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster: &ClusterParts, api: &Api) {
-    let api = InternalApi::new(InternalParts {
-        store: Arc::clone(&base.store),
-        peers: Arc::new(base.replicated_store.clone()),
-        known_nodes: KnownNodes::new(
-            base.node,
-            Arc::new(base.replicated_store.clone()),
-            cluster.node_client.clone(),
-            cluster.trust.record.nodes.clone(),
-        ),
-    })
-    .with_daemon(api.clone())
-    .with_sessions(control_plane.sessions.clone());
+fn spawn_node_port(parts: &Parts, cluster: &ClusterParts, api: &Api) {
+    let Parts { base, listeners, .. } = parts;
+    let api = match base.node_store.raft() {
+        Some(raft) => manager_service(parts, cluster, raft, api),
+        None => InternalApi::of_worker(api.clone()),
+    };
     let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
     let listener = listeners.nodes.try_clone();
     base.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {
@@ -149,24 +186,30 @@ fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
 /// Maintains this node's session: its heartbeat connection to the leader.
 fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
     let Parts { base, control_plane, workload, .. } = parts;
-    let client = Arc::new(SessionClient::new(
-        Arc::new(base.replicated_store.clone()),
+    let mut client = SessionClient::new(
+        Arc::clone(&base.store),
         control_plane.sessions.clone(),
         Arc::new(BootClock),
         Arc::new(cluster.node_client.clone()),
         Arc::new(NodeReporter::new(
-            base.replicated_store.clone(),
+            base.node_store.clone(),
             spawn_demand_meter(parts),
             base.config.clone(),
             &cluster.trust,
         )),
         Arc::new(SessionReceiver {
             lease: workload.lease.clone(),
-            replicated_store: base.replicated_store.clone(),
+            node_store: base.node_store.clone(),
             removed: base.removed.clone(),
+            role_changed: base.role_changed.clone(),
         }),
-    ));
-    let checks = base.replicated_store.self_check();
+    );
+    if cluster.trust.record.is_worker {
+        client = client
+            .of_worker(cluster.trust.record.nodes.iter().map(|node| (node.node_id, node.address.clone())).collect());
+    }
+    let client = Arc::new(client);
+    let checks = base.node_store.self_check();
     base.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
         let (client, mut checks) = (Arc::clone(&client), checks.clone());
         async move {

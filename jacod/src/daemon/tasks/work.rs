@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_certificates::{Issuer, Staging};
-use jaco_controlplane::{LeaderLoops, spawn_reboot_loop, spawn_upgrade_loop};
+use jaco_controlplane::{LeaderLoops, RaftMembership, spawn_reboot_loop, spawn_upgrade_loop};
 use jaco_failover::Hook;
-use jaco_state::{Store, commit};
+use jaco_state::commit;
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 
 use crate::certificates::IssuerEnvironment;
@@ -35,13 +35,15 @@ const ISSUER_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(in crate::daemon) fn start(parts: &Parts) {
     let supervisor = &parts.base.supervisor;
-    let scheduler =
-        LoopSpec::new(SCHEDULER, SCHEDULER_INTERVAL).debounce(SCHEDULER_DEBOUNCE_DELAY, SCHEDULER_MAX_DELAY);
-    parts.control_plane.scheduling.spawn(supervisor, scheduler);
+    if parts.base.node_store.raft().is_some() {
+        let scheduler =
+            LoopSpec::new(SCHEDULER, SCHEDULER_INTERVAL).debounce(SCHEDULER_DEBOUNCE_DELAY, SCHEDULER_MAX_DELAY);
+        parts.control_plane.scheduling.spawn(supervisor, scheduler);
+        spawn_revocation_times(parts);
+    }
     spawn_runtime(parts);
     spawn_routes(parts);
     spawn_data_plane_faults(parts);
-    spawn_revocation_times(parts);
     allocator::spawn(supervisor);
     if let Some(cluster) = &parts.cluster {
         start_in_cluster(parts, cluster);
@@ -52,9 +54,6 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     let Parts { base, control_plane, workload, data, frontend, .. } = parts;
     let Base { config, clock, store, supervisor, .. } = base;
     workload.discovery.spawn(supervisor);
-    cluster.enrollment.spawn_rotation(supervisor);
-    spawn_ca_rotation(parts, cluster);
-    spawn_issuer(parts, cluster);
     spawn_upgrades(base);
     files::spawn(supervisor, store, &workload.runtime, &data.blobs);
     crate::replication::spawn(supervisor, &workload.runtime);
@@ -64,12 +63,16 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     failed_requests::spawn(supervisor, store, &data.logs, &frontend.failed_requests);
     previews::spawn(supervisor, store, clock, &workload.volumes);
     spawn_usage_history(parts);
-    spawn_alerts(base, cluster);
     spawn_failover(base, cluster);
     backups::spawn(supervisor, &cluster.backups);
     sandboxes::spawn(supervisor, &cluster.sandboxes);
-    let raft = Arc::new(base.replicated_store.clone());
+    let raft = base.node_store.raft().map(|raft| Arc::new(raft.clone()) as Arc<dyn RaftMembership>);
     spawn_reboot_loop(supervisor, Arc::clone(store), raft.clone(), base.node, RebootSocket::of(config));
+    let Some(raft) = raft else { return };
+    cluster.enrollment.spawn_rotation(supervisor);
+    spawn_ca_rotation(parts, cluster);
+    spawn_issuer(parts, cluster);
+    spawn_alerts(base, cluster);
     LeaderLoops::new(Arc::clone(store), control_plane.sessions.clone(), raft).spawn(supervisor);
 }
 
@@ -85,32 +88,30 @@ fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
 
 /// Starts updating the ingress routes. Until the store has caught up, the ingress uses its cached routes.
 fn spawn_routes(Parts { base, frontend, .. }: &Parts) {
-    let (routes, replicated_store) = (Arc::clone(&frontend.routes), base.replicated_store.clone());
+    let (routes, node_store, node) = (Arc::clone(&frontend.routes), base.node_store.clone(), base.node);
     base.supervisor.spawn_service(ROUTES, OnExit::Restart(Backoff::default()), move |context| {
-        let (routes, replicated_store) = (Arc::clone(&routes), replicated_store.clone());
+        let (routes, node_store) = (Arc::clone(&routes), node_store.clone());
         async move {
             tokio::select! {
                 () = context.shutdown.cancelled() => return Ok(()),
-                caught_up = replicated_store.ready() => caught_up.map_err(|error| error.to_string())?,
+                caught_up = node_store.ready() => caught_up.map_err(|error| error.to_string())?,
             };
-            let node = replicated_store.node_id();
-            let store: Arc<dyn Store> = Arc::new(replicated_store);
-            routes.run(store, node, context.shutdown).await;
+            routes.run(node_store.shared(), node, context.shutdown).await;
             Ok::<(), String>(())
         }
     });
 }
 
 fn spawn_data_plane_faults(Parts { base, frontend, .. }: &Parts) {
-    let replicated_store = base.replicated_store.clone();
+    let (store, node) = (Arc::clone(&base.store), base.node);
     let data_plane = Arc::clone(&frontend.data_plane);
     let monitored = Arc::clone(&data_plane);
     let pass = move |_context| {
-        let replicated_store = replicated_store.clone();
-        let transaction = data_plane.status_report(&replicated_store.view(), replicated_store.node_id());
+        let store = Arc::clone(&store);
+        let transaction = data_plane.status_report(&store.view(), node);
         async move {
             let Some(transaction) = transaction else { return Ok(()) };
-            commit(&replicated_store, transaction).await.map(drop)
+            commit(&store, transaction).await.map(drop)
         }
     };
     base.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_RETRY_INTERVAL), pass, move |wake| {
@@ -120,13 +121,13 @@ fn spawn_data_plane_faults(Parts { base, frontend, .. }: &Parts) {
 }
 
 fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
-    let (revocations, replicated_store) = (monitoring.revocations.clone(), base.replicated_store.clone());
+    let (revocations, node_store) = (monitoring.revocations.clone(), base.node_store.clone());
     let clock = Arc::clone(&base.clock);
     base.supervisor.spawn_service(REVOCATIONS, OnExit::Restart(Backoff::default()), move |context| {
-        let (revocations, replicated_store) = (revocations.clone(), replicated_store.clone());
+        let (revocations, node_store) = (revocations.clone(), node_store.clone());
         let clock = Arc::clone(&clock);
         async move {
-            revocations.follow(Arc::new(replicated_store), clock, context).await;
+            revocations.follow(node_store.shared(), clock, context).await;
             Ok::<(), String>(())
         }
     });

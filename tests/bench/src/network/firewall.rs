@@ -62,6 +62,7 @@ fn policy(networks: u32) -> anyhow::Result<Policy> {
     };
     let bridges = (0..networks).map(bridge).collect();
     Ok(Policy {
+        workers: Default::default(),
         resets_untracked: false,
         sandboxes: Default::default(),
         cluster_ranges: vec!["10.244.0.0/16".parse()?],

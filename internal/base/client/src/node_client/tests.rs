@@ -86,6 +86,9 @@ fn record(node: &TestNode) -> Node {
         architecture: String::new(),
         public_addresses: Default::default(),
         cordoned: false,
+        role: Default::default(),
+        is_demoting: false,
+        has_ingress: false,
     }
 }
 

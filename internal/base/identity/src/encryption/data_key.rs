@@ -125,6 +125,14 @@ impl DataKey {
         Ok(DataKey { epoch, key: random::bytes()? })
     }
 
+    /// Derives the key with which a worker's copies of this key's values are encrypted. It reveals neither this key nor
+    /// that of another worker.
+    pub fn for_worker(&self, node: jaco_types::NodeId) -> DataKey {
+        let salt = [b"jaco worker key".as_slice(), &node.0.to_le_bytes()].concat();
+        let (key, _) = hkdf::Hkdf::<sha2::Sha256>::extract(Some(&salt), self.key.as_slice());
+        DataKey { epoch: self.epoch, key: Zeroizing::new(key.into()) }
+    }
+
     pub(super) fn from_parts(epoch: u64, key: Zeroizing<[u8; 32]>) -> DataKey {
         DataKey { epoch, key }
     }

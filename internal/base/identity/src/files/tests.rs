@@ -48,6 +48,7 @@ impl Fixture {
 
 fn join_record() -> JoinRecord {
     JoinRecord {
+        is_worker: false,
         serves_ipv6: false,
         cluster_id: fixture::CLUSTER.to_owned(),
         node_id: NodeId(0xab),

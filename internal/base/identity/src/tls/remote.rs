@@ -24,6 +24,8 @@ pub enum RemoteIdentity {
         /// Whether the certificate was expired or not yet valid at the handshake. If so, the node may only request a
         /// renewal.
         expired: bool,
+        /// Whether the certificate was issued to a worker, and therefore has no hostname.
+        is_worker: bool,
     },
     /// An operator with a client certificate.
     Operator {
@@ -58,6 +60,7 @@ impl RemoteIdentity {
                 incarnation: *incarnation,
                 not_after_ms: info.not_after_ms,
                 expired: now > info.not_after_ms / 1000 || now < info.not_before_ms / 1000,
+                is_worker: info.names.is_empty(),
             }),
             Subject::Operator { identity, role, .. } => Some(RemoteIdentity::Operator {
                 identity: identity.clone(),

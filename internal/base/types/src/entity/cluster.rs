@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::{DeploymentName, Hostname, NodeId, PublicName};
 use crate::spec::serde_help::is_default;
-use crate::status::NodeState;
+use crate::status::{NodeRole, NodeState};
 
 /// The cluster settings. The cluster is initialized if this record exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +115,13 @@ impl ClusterMeta {
     pub const COMPOSE_UP_LEVEL: u32 = 8;
     /// First feature level with Git sources, single sign-on, tokens that expire, and `auto_update`.
     pub const DELIVERY_LEVEL: u32 = 8;
+    /// First feature level with workers. A lower-level node would treat a worker as a manager.
+    pub const WORKERS_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::WORKERS_LEVEL`].
+    pub fn has_workers(&self) -> bool {
+        self.feature_level >= Self::WORKERS_LEVEL
+    }
 
     /// Whether every node supports [`Self::DELIVERY_LEVEL`].
     pub fn has_delivery(&self) -> bool {
@@ -270,6 +277,15 @@ pub struct Node {
     /// Whether the node is cordoned: it keeps its replicas, but no new ones are scheduled on it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cordoned: bool,
+    /// The role. This field and the following ones exist since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: NodeRole,
+    /// Whether this manager becomes a worker as soon as it has left the Raft group.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_demoting: bool,
+    /// Whether an admin has enabled the ingress on this worker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_ingress: bool,
 }
 
 /// Resource amounts by name: [`CPUS`], [`MEMORY`], and the generic resources from `jacod.yaml`.
@@ -280,6 +296,17 @@ pub const CPUS: &str = "cpus";
 pub const MEMORY: &str = "memory";
 
 impl Node {
+    /// Whether the node is a manager.
+    pub fn is_manager(&self) -> bool {
+        self.role == NodeRole::Manager
+    }
+
+    /// Whether the node serves the routes and all published ports. It then has the TLS keys, and may reach every
+    /// container.
+    pub fn serves_ingress(&self) -> bool {
+        self.is_manager() || self.has_ingress
+    }
+
     /// Whether the node is known to have this address. Its other private addresses are not recorded.
     pub fn has_address(&self, address: std::net::IpAddr) -> bool {
         self.address.parse() == Ok(address) || self.public_addresses.iter().any(|own| address == *own)

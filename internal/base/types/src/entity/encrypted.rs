@@ -1,6 +1,6 @@
 //! Finds the values in a record that are encrypted with the cluster's data key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -180,7 +180,7 @@ no_encrypted_values! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
     Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths Rollout Job
     Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview FloatingIp
-    DnsName Reboot ReplicatedVolume
+    DnsName Reboot ReplicatedVolume VolumeTransfer
 }
 
 /// The parts of a stored revision that are encrypted: both manifests, and the settings that may contain secrets.
@@ -226,6 +226,29 @@ impl DeploymentRevision {
         }
     }
 
+    /// Like [`DeploymentRevision::take_texts`], but returns only the values that these services need, and with
+    /// `has_routes`, those of the routes. The other services remain [sealed](crate::ServiceSpec::sealed_hash) when the
+    /// values are restored.
+    pub fn take_texts_of(&mut self, services: &BTreeSet<ServiceName>, has_routes: bool) -> RevisionTexts {
+        let spec = Arc::make_mut(&mut self.spec);
+        let needed =
+            || spec.services.iter().filter(|(name, _)| services.contains(*name)).map(|(_, own)| &own.container);
+        let secrets = BTreeSet::from_iter(needed().flat_map(|own| &own.secrets).map(|mount| mount.source.clone()));
+        let volumes = BTreeSet::from_iter(needed().flat_map(|own| own.volumes()).cloned());
+        let other_secrets = spec.secrets.iter_mut().filter(|(key, _)| !secrets.contains(*key));
+        let other_volumes = spec.volumes.iter_mut().filter(|(key, _)| !volumes.contains(*key));
+        let other_services = spec.services.iter_mut().filter(|(name, _)| !services.contains(*name));
+        let withheld = other_secrets
+            .map(|(_, secret)| &mut secret.value)
+            .chain(other_volumes.flat_map(|(_, volume)| volume.driver_opts.values_mut()))
+            .chain(other_services.flat_map(|(_, service)| service.deploy_labels.values_mut()));
+        withheld.for_each(|value| *value = SecretText::default());
+        let RevisionTexts { services: mut texts, routes, values, jaco_yaml: _, compose_yaml: _ } = self.take_texts();
+        texts.retain(|name, _| services.contains(name));
+        let routes = if has_routes { routes } else { Vec::new() };
+        RevisionTexts { services: texts, routes, values, ..RevisionTexts::default() }
+    }
+
     fn secret_values(&mut self) -> impl Iterator<Item = &mut SecretText> {
         let spec = Arc::make_mut(&mut self.spec);
         let options = spec.volumes.values_mut().flat_map(|volume| volume.driver_opts.values_mut());
@@ -243,8 +266,10 @@ impl DeploymentRevision {
         self.secret_values().zip(values).for_each(|(field, secret)| *field = secret);
         self.route_secrets().zip(routes).for_each(|(field, secret)| *field = secret);
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {
-            service.sealed_hash = None;
-            service.container.put_texts(services.remove(name).unwrap_or_default());
+            if let Some(texts) = services.remove(name) {
+                service.sealed_hash = None;
+                service.container.put_texts(texts);
+            }
         }
         (self.jaco_yaml, self.compose_yaml) = (jaco_yaml, compose_yaml);
     }

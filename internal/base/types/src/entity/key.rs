@@ -124,6 +124,8 @@ pub enum Kind {
     GitRun = 56,
     /// [`SsoProvider`].
     SsoProvider = 57,
+    /// [`VolumeTransfer`].
+    VolumeTransfer = 58,
 }
 
 /// A record type in the store.
@@ -269,6 +271,7 @@ entities! {
     GitSource, |record| record.name.to_string();
     GitRun, |record| GitRun::key_of(&record.deployment, record.number);
     SsoProvider, |record| record.name.clone();
+    VolumeTransfer, |record| format!("{}/{}", record.destination, record.volumes.first().map_or("", String::as_str));
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

@@ -23,6 +23,9 @@ pub struct JoinToken {
     /// because the first may have been lost.
     #[serde(default, skip_serializing_if = "is_default")]
     pub used_by: Option<Joiner>,
+    /// The role of the node that joins. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: crate::NodeRole,
 }
 
 /// The node that used a join token. Only this node may use it again.

@@ -78,6 +78,12 @@ pub enum PairRequest {
 impl ReplicatedVolume {
     /// The standby of a volume for which no second node is available. It behaves like a node that has left the cluster.
     pub const NO_NODE: NodeId = NodeId(0);
+    const FIRST_PORT: u16 = 7800;
+
+    /// Returns the TCP port on which both nodes replicate the volume, at their mesh addresses.
+    pub fn port(&self) -> u16 {
+        Self::FIRST_PORT + u16::from(self.number)
+    }
 
     /// Creates the record for an empty volume.
     pub fn new(number: u8, volume: &crate::VolumeCopy, size: u64, pair: Pair) -> Self {

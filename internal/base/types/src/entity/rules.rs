@@ -70,7 +70,7 @@ impl Kind {
 
         let (write_role, visibility, wakes): (Role, Visibility, &[Component]) = match self {
             Kind::ClusterMeta => (Admin, Readable, &[Files, Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
-            Kind::Node => (Admin, Readable, &[Files, Scheduler, Membership, Access, Certificate, Discovery]),
+            Kind::Node => (Admin, Readable, &[Files, Scheduler, Membership, Access, Certificate, Discovery, Ingress]),
             Kind::NodeStatus => (Admin, Readable, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::NodeSchedulability => (Admin, Readable, &[Scheduler, Membership]),
             Kind::NodeOperation => (Admin, Readable, &[Scheduler, Membership]),
@@ -101,9 +101,9 @@ impl Kind {
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Component::Upgrade]),
             Kind::Reboot => (Admin, Hidden, &[Component::Reboot]),
-            Kind::ReplicatedVolume => (Deployer, Hidden, &[Scheduler, Membership]),
+            Kind::ReplicatedVolume => (Deployer, Hidden, &[Scheduler, Membership, Discovery]),
             Kind::Token => (Admin, Hidden, &[Access]),
-            Kind::JoinToken => (Admin, Hidden, &[]),
+            Kind::JoinToken | Kind::VolumeTransfer => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
             Kind::DataKey => (Admin, Hidden, &[Rotation, Ingress]),
             Kind::RecoveryRecipient => (Admin, Hidden, &[]),
@@ -190,6 +190,7 @@ impl Entity {
             | Entity::GitSource(_)
             | Entity::GitRun(_)
             | Entity::SsoProvider(_)
+            | Entity::VolumeTransfer(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -253,6 +254,7 @@ impl Entity {
             | Entity::DnsZone(_)
             | Entity::DnsName(_)
             | Entity::SsoProvider(_)
+            | Entity::VolumeTransfer(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use crate::Node;
+use crate::{Node, NodeRole};
 
 /// A service's placement constraints and preferences.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -38,6 +38,7 @@ impl NodeRules {
     pub fn unmet_by(&self, node: &Node) -> Option<&Constraint> {
         self.constraints.iter().find(|constraint| {
             let actual = match &constraint.label {
+                Some(label) if label == Constraint::ROLE => Some(node.role.as_str()),
                 Some(label) => node.labels.get(label).map(String::as_str),
                 None => Some(node.hostname.as_str()),
             };
@@ -46,9 +47,23 @@ impl NodeRules {
     }
 }
 
+impl Constraint {
+    /// The [`Self::label`] of a constraint on the node's role. No real label can have this name.
+    pub const ROLE: &str = ":role";
+
+    /// Creates the constraint `node.role == role`.
+    pub fn on_role(role: NodeRole) -> Constraint {
+        Constraint { label: Some(Constraint::ROLE.to_owned()), equals: true, value: role.to_string() }
+    }
+}
+
 impl fmt::Display for Constraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let subject = self.label.as_ref().map_or("hostname".to_owned(), |label| format!("labels.{label}"));
+        let subject = match self.label.as_deref() {
+            None => "hostname".to_owned(),
+            Some(Constraint::ROLE) => "role".to_owned(),
+            Some(label) => format!("labels.{label}"),
+        };
         write!(f, "node.{subject} {} {}", if self.equals { "==" } else { "!=" }, self.value)
     }
 }

@@ -207,6 +207,22 @@ pub(super) async fn receive<R: Runtime>(
     Ok(ProposalReply { outcome: Some(outcome) })
 }
 
+/// Authorizes and executes a worker's command. It is never forwarded, because the next node would take it for this
+/// node's own.
+pub(super) async fn receive_from_worker<R: Runtime>(
+    inner: &Arc<Inner<R>>,
+    from: NodeId,
+    command: &Command,
+) -> Result<Commit, ProposeError> {
+    let deadline = Instant::now() + inner.limits.request_timeout;
+    let Leadership::Leader { term } = inner.leadership() else { return Err(ProposeError::NoLeader) };
+    if let Err(rejection) = authorize(inner, from, command, term, deadline).await {
+        let (AttemptError::NotWritten(error) | AttemptError::Final(error)) = from_rejection(&rejection);
+        return Err(error);
+    }
+    to_commit_result(command, append(inner, command, term, deadline, Arrival::Single).await?)
+}
+
 /// Authorizes another node's command against an up-to-date view.
 async fn authorize<R: Runtime>(
     inner: &Arc<Inner<R>>,

@@ -50,6 +50,7 @@ mod tests {
 
     fn record(peers: &[&str]) -> JoinRecord {
         JoinRecord {
+            is_worker: false,
             serves_ipv6: false,
             cluster_id: "c".to_owned(),
             node_id: OWN,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use jaco_state::Leadership;
-use jaco_types::{Node, NodeId};
+use jaco_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
 
 use super::Inner;
@@ -99,7 +99,7 @@ impl<R: Runtime> Inner<R> {
         let newest = previous.replies.values().chain([&local]).max_by_key(|reply| rules::log_order(reply.last));
         let members = newest.into_iter().flat_map(|reply| &reply.membership.members);
         let members = members.map(|member| (NodeId(member.node_id), member.address.clone()));
-        let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
+        let records = view.managers().map(|node| (node.id, node.cluster_address.clone()));
         let all = members.chain(records).chain(self.gate.callers());
         let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
         // A clone also queries the machine that it was cloned from (the original), so that the original reports the

@@ -86,7 +86,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
         let view = self_check.store.view();
         let original = &self_check.stored.original;
         let has_peer =
-            has_sequence_numbers(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
+            has_sequence_numbers(&view, inner.node_id) && (view.managers().count() > 1 || inner.has_moved(&view));
         // A clone that was given the address of the machine that it was cloned from (the original) is meant to replace
         // that machine.
         if !original.is_empty() && *original != inner.address {
@@ -182,7 +182,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
                 self.query_peers(PeerSelection::All).await
             }
             SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() => {
-                let Some(peers) = self.rotation.next_round(view.count::<Node>()) else { return Ok(()) };
+                let Some(peers) = self.rotation.next_round(view.managers().count()) else { return Ok(()) };
                 self.query_peers(peers).await
             }
             // Defer the new sequence number. The probe would carry it to the original, which would then consider itself
@@ -204,7 +204,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
         }
         let view = self.store.view();
         inner.compare_with_own_view(&view);
-        let no_response = self.results.replies.is_empty() && view.count::<Node>() > 1;
+        let no_response = self.results.replies.is_empty() && view.managers().count() > 1;
         if !no_response {
             inner.gate.set_unconfirmed(false);
         }
@@ -232,7 +232,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
     }
 
     fn is_recently_moved_single_node(&self, view: &View) -> bool {
-        self.former_address.is_some() && view.count::<Node>() == 1 && self.opened_at.elapsed() < CONFIRMATION_TIMEOUT
+        self.former_address.is_some() && view.managers().count() == 1 && self.opened_at.elapsed() < CONFIRMATION_TIMEOUT
     }
 
     /// Probes the node's previous address. A single node has no peer to wait for, so it starts immediately, but its
@@ -309,7 +309,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
         };
         // In a single-node cluster, the store is reverted together with the disk, so sequence numbers would detect
         // nothing. Such a node writes one only to update the address that is stored with it.
-        let is_useful = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
+        let is_useful = view.managers().count() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
         is_useful && self.last_written.as_ref().is_none_or(needs_renewal)
     }
 

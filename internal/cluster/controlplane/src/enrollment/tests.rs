@@ -30,7 +30,10 @@ impl Fixture {
     async fn token(&self) -> String {
         let authority = Certificate::from_pem(&ca_certificate_pem(&self.store.view()).unwrap()).unwrap();
         let hash = JoinText::generate(authority.fingerprint()).unwrap().secret().hash().to_string();
-        self.enrollment.issue_join_token(&hash, Duration::from_secs(3600), "local", None).await.unwrap();
+        self.enrollment
+            .issue_join_token(&hash, (Duration::from_secs(3600), Default::default()), "local", None)
+            .await
+            .unwrap();
         hash
     }
 
@@ -156,4 +159,23 @@ async fn a_revoked_name_can_be_issued_anew_and_an_active_one_cannot() {
     let unknown = fixture.enrollment.revoke_token("nobody", "local", None).await;
     assert_eq!(unknown.unwrap_err().code, ErrorCode::IdentityNotFound);
     assert_eq!(fixture.founded.node.id, NodeId(1));
+}
+
+#[tokio::test]
+async fn a_worker_gets_no_data_key_and_a_certificate_that_no_client_accepts() {
+    let fixture = Fixture::new();
+    let mut raised = Transaction::new("system");
+    raised.put(jaco_types::ClusterMeta { feature_level: fixture.level, ..jaco_testkit::cluster_meta() });
+    fixture.store.commit(raised).unwrap();
+    let (hash, validity) = ("cd".repeat(32), Duration::from_secs(60));
+    fixture.enrollment.issue_join_token(&hash, (validity, NodeRole::Worker), "local", None).await.unwrap();
+    // The request is that of a manager, but the token decides.
+    let joined = fixture.join(&hash, 2, "b", &PrivateKey::generate().unwrap()).await.unwrap();
+    let certificate = Certificate::from_pem(&joined.certificate).unwrap();
+    assert!(joined.is_worker && certificate.info().names.is_empty() && certificate.info().addresses.is_empty());
+    let copies = || Vec::from_iter(fixture.store.view().list::<jaco_types::DataKey>().map(|key| key.copies.len()));
+    assert_eq!(copies(), [1]);
+    let promote = NodeUpdate::Role(NodeRole::Manager);
+    fixture.enrollment.update_node(&Hostname::new("b").unwrap(), promote, "local", None).await.unwrap();
+    assert_eq!(copies(), [2]);
 }

@@ -31,6 +31,11 @@ pub(crate) enum ClusterError {
          background; run `jaco node status` on the leader to check the {loop_name} control loop"
     )]
     RotationUnfinished { epoch: u64, loop_name: &'static str },
+    #[error(
+        "{0} is still a manager, because it cannot leave the Raft group before the other managers are up to date; the \
+         demotion continues, so check `jaco node list`, or cancel it with `jaco node promote {0}`"
+    )]
+    DemotionUnfinished(Hostname),
 }
 
 impl From<ClusterError> for UserError {
@@ -46,7 +51,9 @@ impl From<ClusterError> for UserError {
             ClusterError::TokenNotStored => with_code(ErrorCode::Internal),
             ClusterError::UnknownNode(_) => with_code(ErrorCode::NodeUnknown),
             ClusterError::RenewalWithOtherKey(_) => with_code(ErrorCode::CsrInvalid),
-            ClusterError::RotationUnfinished { .. } => with_code(ErrorCode::OutcomeUnknown),
+            ClusterError::RotationUnfinished { .. } | ClusterError::DemotionUnfinished(_) => {
+                with_code(ErrorCode::OutcomeUnknown)
+            }
         }
     }
 }

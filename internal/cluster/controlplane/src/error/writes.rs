@@ -7,6 +7,10 @@ use jaco_types::{DeploymentLimit, NodeId, Role, UserError};
 pub(crate) enum WriteRejection {
     #[error("node {node} is not allowed to write {record}")]
     NotOwnedByNode { node: NodeId, record: String },
+    #[error("node {0} was removed from the cluster")]
+    RemovedNode(NodeId),
+    #[error("worker {worker} is not allowed to {action}")]
+    NotForWorkers { worker: jaco_types::Hostname, action: &'static str },
     #[error("unknown identity {0:?}")]
     UnknownIdentity(String),
     #[error("identity {0:?} has been revoked")]

@@ -86,6 +86,7 @@ pub(super) fn is_own(view: &View, sender: NodeId, change: &Change<'_>, all_chang
         | Kind::GitSource
         | Kind::GitRun
         | Kind::SsoProvider
+        | Kind::VolumeTransfer
         | Kind::NodeOperation => false,
     }
 }

@@ -33,7 +33,14 @@ fn token(name: &str, role: Role, revoked_at_ms: Option<u64>) -> Token {
 fn join_token(used_by: Option<NodeId>) -> JoinToken {
     let joiner = |node| Joiner { public_key: "key".to_owned(), node, certificate: "PEM".to_owned() };
     let used_by = used_by.map(joiner);
-    JoinToken { hash: "j".to_owned(), issued_by: "ops".to_owned(), issued_at_ms: 1, expires_at_ms: 9, used_by }
+    JoinToken {
+        hash: "j".to_owned(),
+        issued_by: "ops".to_owned(),
+        issued_at_ms: 1,
+        expires_at_ms: 9,
+        used_by,
+        role: Default::default(),
+    }
 }
 
 fn data_key(copies: &[u64]) -> DataKey {
@@ -561,5 +568,45 @@ fn a_reboot_needs_a_privileged_admin_and_a_node_reports_only_its_own() {
         scene.store.write(|t| done(t.put(stored.clone()))).unwrap();
         assert_eq!(may_write(Reboot { step: RebootStep::Recovering, ..stored.clone() }), is_own);
         assert!(!may_write(Reboot { completed: 1, ..stored }));
+    }
+}
+
+#[test]
+fn a_worker_may_do_less_than_a_manager() {
+    let scene = scene();
+    let own = &scene.own;
+    let at = |address: &str| ReplicaObserved {
+        endpoints: vec![jaco_types::Endpoint {
+            network: "default".parse().unwrap(),
+            address: address.parse().unwrap(),
+        }],
+        ..replica_observed(own, ReplicaState::Running)
+    };
+    let as_service = |name: &str| ReplicaObserved { service: name.parse().unwrap(), ..at("10.244.2.5") };
+    let large = NodeStatus { details: [("a".to_owned(), "x".repeat(300_000))].into(), ..status(FROM) };
+    let oom = |t: &mut Transaction, node: &str| done(t.put(status(FROM)).audit("oom_killed", [("node", node)]));
+    type Fill<'a> = &'a dyn Fn(&mut Transaction);
+    let table: [(&str, &str, bool, Fill<'_>); 11] = [
+        ("its status", "system", true, &|t| done(t.put(status(FROM)))),
+        ("a replica at its own address", "system", true, &|t| done(t.put(at("10.244.2.5")))),
+        ("an event about itself", "system", true, &|t| oom(t, "b")),
+        ("an event about another node", "system", false, &|t| oom(t, "c")),
+        ("an operator's event", "system", false, &|t| done(t.put(status(FROM)).audit("secret_set", [("node", "b")]))),
+        ("a replica at another node's address", "system", false, &|t| done(t.put(at("10.244.3.5")))),
+        ("a replica as another service", "system", false, &|t| done(t.put(as_service("db")))),
+        ("a large record", "system", false, &|t| done(t.put(large.clone()))),
+        ("a subnet", "system", false, &|t| {
+            done(t.put(subnet(FROM, "10.244.9.0/24")).put(claim(ClaimKind::Subnet, "10.244.9.0/24", "shop")));
+        }),
+        ("a token as an admin", "ops", false, &|t| done(t.put(token("mine", Role::Admin, None)))),
+        ("a token as root on the node", "local", false, &|t| done(t.put(token("mine", Role::Admin, None)))),
+    ];
+    for (what, actor, _, fill) in table {
+        assert_eq!(authorized(&scene, actor, fill), Ok(()), "a manager writes {what}");
+    }
+    let worker = Node { role: jaco_types::NodeRole::Worker, ..ready_node(FROM.0, "b").node };
+    scene.store.write(|all| done(all.put(worker))).unwrap();
+    for (what, actor, is_allowed, fill) in table {
+        assert_eq!(authorized(&scene, actor, fill).is_ok(), is_allowed, "a worker writes {what}");
     }
 }

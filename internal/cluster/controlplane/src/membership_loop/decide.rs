@@ -49,7 +49,7 @@ pub(super) fn members(
             id: node.id,
             hostname: node.hostname.clone(),
             live: is_live(node),
-            leaving: operation.is_some_and(|operation| has_vacated(view, operation)),
+            leaving: node.is_demoting || operation.is_some_and(|operation| has_vacated(view, operation)),
             suffrage: raft.map_or(Suffrage::None, |member| suffrage(member.voter)),
             caught_up: raft.is_some_and(|member| {
                 member.matched.is_some() && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG)
@@ -58,8 +58,8 @@ pub(super) fn members(
     };
     // Raft cannot reach a node whose cluster address is not known.
     let reachable = |node: &&Node| raft.contains_key(&node.id) || !node.cluster_address.is_empty();
-    let members = view.list::<Node>().filter(reachable).map(member).collect();
-    let recorded_nodes: BTreeSet<NodeId> = view.list::<Node>().map(|node| node.id).collect();
+    let members = view.managers().filter(reachable).map(member).collect();
+    let recorded_nodes: BTreeSet<NodeId> = view.managers().map(|node| node.id).collect();
     let unknown_members = status.members.iter().filter(|member| !recorded_nodes.contains(&member.node_id));
     (members, unknown_members.map(|member| (member.node_id, suffrage(member.voter))).collect())
 }
@@ -73,6 +73,11 @@ fn is_known_to_voters(view: &View, status: &Status, local_node: NodeId, node: No
     let mut responsive =
         voters.filter(|member| member.since_response.is_some_and(|elapsed| elapsed < VOTER_RESPONSE_TIMEOUT));
     responsive.all(|voter| voter.matched.is_some_and(|matched| Some(matched) >= version))
+}
+
+/// Returns a manager that is being demoted and has left the Raft group.
+pub(super) fn demoted<'a>(view: &'a View, status: &Status) -> Option<&'a Node> {
+    view.managers().find(|node| node.is_demoting && status.members.iter().all(|member| member.node_id != node.id))
 }
 
 /// Returns the new address of a node whose address in Raft is outdated.

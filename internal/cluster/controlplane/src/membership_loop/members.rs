@@ -168,6 +168,10 @@ impl LoopBody for MembershipPass {
                 }
                 continue;
             }
+            if let Some(node) = decide::demoted(&view, &status) {
+                commit(&self.store, jaco_scheduler::intent::finish_demotion(&view, term, node)).await?;
+                continue;
+            }
             if let Some(target) = decide::changed_address(&view, &status) {
                 let node = target.node_id;
                 let result = self.raft.add_learner(target).await;

@@ -59,6 +59,7 @@ impl FirstNode<'_> {
         self.directory.install(certificate, authority).map_err(store_error)?;
         let view = machine.view();
         let record = JoinRecord {
+            is_worker: false,
             cluster_id: view.cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default(),
             node_id: self.incarnation.node.id,
             hostname: self.incarnation.node.hostname.clone(),

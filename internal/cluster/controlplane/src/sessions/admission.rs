@@ -42,6 +42,11 @@ pub(super) fn rejection_for(
         );
         return Some(reject(ErrorCode::VersionIncompatible, text));
     }
+    // The node acts on this, so the view must not predate the election.
+    if view.term() >= term && view.get::<Node>(&key).is_some_and(|node| node.is_manager() == hello.is_worker) {
+        let rejection = reject(ErrorCode::Conflict, "this node's role has changed".to_owned());
+        return Some(v1::SessionRefused { has_other_role: true, ..rejection });
+    }
     let texts = [
         ("address", NodeText::Address, &hello.address),
         ("grpc_address", NodeText::Endpoint, &hello.grpc_address),
@@ -56,5 +61,5 @@ pub(super) fn rejection_for(
 }
 
 pub(super) fn reject(code: ErrorCode, message: String) -> v1::SessionRefused {
-    v1::SessionRefused { code: code.as_str().to_owned(), message, term: 0, incarnation: 0 }
+    v1::SessionRefused { code: code.as_str().to_owned(), message, ..Default::default() }
 }

@@ -27,6 +27,7 @@ fn join() -> (v1::JoinRequest, v1::JoinResponse) {
     };
     let response = v1::JoinResponse {
         serves_ipv6: false,
+        is_worker: false,
         cluster_id: "5b3c1e9e-6a53-4c8e-9d3f-0a7b8c9d0e1f".to_owned(),
         incarnation: 0xfedc_ba98_7654_3210,
         certificate: "THE CERTIFICATE".to_owned(),
@@ -54,6 +55,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         generic_resources: Default::default(),
         pressure_interval_ms: 0,
         architecture: String::new(),
+        is_worker: false,
     };
     let heartbeat = v1::Heartbeat {
         sequence: 300,

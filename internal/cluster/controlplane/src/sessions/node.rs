@@ -115,6 +115,10 @@ pub trait SessionEvents: Send + Sync + 'static {
     /// Called, possibly more than once, when the leader reports that this node was removed from the cluster. The node
     /// must wipe its state.
     fn removed(&self);
+    /// Called when a leader accepts a session.
+    fn connected(&self, _leader: NodeId, _address: &str) {}
+    /// Called when the leader reports that this node was promoted or demoted. It must restart in its other role.
+    fn role_changed(&self) {}
 }
 
 /// Maintains this node's session with the leader.
@@ -127,6 +131,8 @@ pub struct SessionClient {
     source: Arc<dyn SessionSource>,
     events: Arc<dyn SessionEvents>,
     jitter: Arc<dyn Fn() -> f64 + Send + Sync>,
+    /// On a worker: the managers in its join record, which it contacts until it has an assignment.
+    first_managers: Option<Vec<(NodeId, String)>>,
 }
 
 /// Why a session ended.
@@ -134,6 +140,7 @@ pub struct SessionClient {
 enum SessionEnd {
     Stopping,
     Removed,
+    RoleChanged,
     /// The session worked, but the leader has changed.
     LeaderChanged,
     /// The peer is not the leader. It may name the leader and its address.
@@ -163,7 +170,13 @@ impl SessionClient {
         events: Arc<dyn SessionEvents>,
     ) -> Self {
         let jitter: Arc<dyn Fn() -> f64 + Send + Sync> = Arc::new(rand::random::<f64>);
-        SessionClient { store, session_table, clock, dialer, source, events, jitter }
+        SessionClient { store, session_table, clock, dialer, source, events, jitter, first_managers: None }
+    }
+
+    /// Makes this the client of a worker, which finds the leader by asking the managers.
+    #[must_use]
+    pub fn of_worker(self, first_managers: Vec<(NodeId, String)>) -> Self {
+        SessionClient { first_managers: Some(first_managers), ..self }
     }
 
     /// Replaces the random jitter, a factor in `0.0..1.0` that scales delays.
@@ -182,6 +195,8 @@ impl SessionClient {
         let mut leaderless_since: Option<Instant> = None;
         let mut attempt = 0;
         let mut leader_hint: Option<(NodeId, String)> = None;
+        let mut failed_peer = None;
+        let is_worker = self.first_managers.is_some();
         while !context.shutdown.is_cancelled() {
             let started_at = Instant::now();
             let leader = self.leader();
@@ -191,10 +206,12 @@ impl SessionClient {
             let since = *leaderless_since.get_or_insert(started_at);
             // Raft sends nothing to a node that was removed while it was offline. The node therefore contacts any other
             // node, which names the leader, and the leader reports the removal.
-            let fallback_peer =
-                || (started_at.duration_since(since) > UNREACHABLE_TIMEOUT).then(|| self.next_peer(attempt)).flatten();
+            let asks_peer = is_worker || started_at.duration_since(since) > UNREACHABLE_TIMEOUT;
+            let fallback_peer = || asks_peer.then(|| self.next_peer(attempt, failed_peer)).flatten();
+            let follows_hint = leader_hint.is_some();
             let target = leader_hint.take().or(leader).or_else(fallback_peer);
             attempt = attempt.wrapping_add(1);
+            failed_peer = target.as_ref().map(|(node, _)| *node).filter(|_| is_worker);
             let end = match target {
                 Some((node, address)) => {
                     tokio::select! {
@@ -215,7 +232,17 @@ impl SessionClient {
                     context.shutdown.cancelled().await;
                     break;
                 }
+                SessionEnd::RoleChanged => {
+                    self.events.role_changed();
+                    context.shutdown.cancelled().await;
+                    break;
+                }
                 SessionEnd::LeaderChanged => failures = 0,
+                // A worker has spent seconds to notice that the old leader is gone, and its lease is about to expire.
+                SessionEnd::NotLeader(Some(leader)) if is_worker && !follows_hint => {
+                    leader_hint = Some(leader);
+                    continue;
+                }
                 SessionEnd::NotLeader(leader) => {
                     leader_hint = leader;
                     failures = failures.saturating_add(1);
@@ -234,6 +261,8 @@ impl SessionClient {
     /// Returns the leader and its address. The address is empty if this node is the leader.
     fn leader(&self) -> Option<(NodeId, String)> {
         match self.store.leadership() {
+            // A worker's store knows the leader only from this session.
+            Leadership::Follower { .. } if self.first_managers.is_some() => None,
             Leadership::Leader { .. } => Some((self.session_table.local_node(), String::new())),
             Leadership::Follower { leader } => {
                 let leader = leader?;
@@ -243,13 +272,18 @@ impl SessionClient {
         }
     }
 
-    /// Returns one of the other known nodes, in round-robin order by `number`.
-    fn next_peer(&self, number: usize) -> Option<(NodeId, String)> {
+    /// Returns one of the other managers, in round-robin order by `number`. Skips `failed` if there is a choice.
+    fn next_peer(&self, number: usize, failed: Option<NodeId>) -> Option<(NodeId, String)> {
         let view = self.store.view();
         let local_node = self.session_table.local_node();
-        let peers = view.list::<Node>().filter(|node| node.id != local_node && !node.cluster_address.is_empty());
-        let peers: Vec<_> = peers.map(|node| (node.id, node.cluster_address.clone())).collect();
-        peers.get(number.checked_rem(peers.len())?).cloned()
+        let peers = view.managers().filter(|node| node.id != local_node && !node.cluster_address.is_empty());
+        let mut peers: Vec<_> = peers.map(|node| (node.id, node.cluster_address.clone())).collect();
+        if peers.is_empty() {
+            peers = self.first_managers.clone().unwrap_or_default();
+        }
+        let first = number.checked_rem(peers.len())?;
+        peers.rotate_left(first);
+        peers.iter().find(|(node, _)| Some(*node) != failed).or(peers.first()).cloned()
     }
 
     async fn session(&self, peer_id: NodeId, address: &str, lease: &mut Option<Lease>) -> SessionEnd {
@@ -283,6 +317,7 @@ impl SessionClient {
         if let Some(end) = self.handle_message(&mut open, welcome, lease) {
             return end;
         }
+        self.events.connected(peer_id, address);
         self.run_heartbeats(open, responses, lease).await
     }
 
@@ -383,6 +418,7 @@ impl SessionClient {
                 return Some(SessionEnd::NotLeader(leader.map(|leader| (leader, peer.address))));
             }
             Some(Response::Refused(rejection)) if self.is_removal(&rejection) => return Some(SessionEnd::Removed),
+            Some(Response::Refused(rejection)) if rejection.has_other_role => return Some(SessionEnd::RoleChanged),
             Some(Response::Refused(rejection)) => {
                 tracing::warn!(
                     code = rejection.code,
@@ -437,6 +473,7 @@ impl SessionClient {
             architecture: jaco_types::local_architecture().to_owned(),
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),
+            is_worker: self.first_managers.is_some(),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! skewed or its disk is full, stalled or hung.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use jaco_proto::v1;
@@ -42,13 +43,20 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     let hello = &report.hello;
     let stores_addresses =
         view.cluster().is_some_and(|cluster| cluster.feature_level >= ClusterMeta::PUBLIC_ADDRESSES_LEVEL);
+    // A service that binds an address is scheduled on the node that has it, so a worker must not claim another's.
+    let is_foreign = |address: IpAddr| {
+        !node.is_manager() && view.list::<Node>().any(|other| other.id != node.id && other.has_address(address))
+    };
+    let claims_foreign = hello.address != node.address && hello.address.parse().is_ok_and(is_foreign);
+    let mut public_addresses = if stores_addresses { report.public_addresses.clone() } else { BTreeSet::new() };
+    public_addresses.retain(|address| node.public_addresses.contains(address) || !is_foreign((*address).into()));
     let updated = Node {
-        address: reported_or_stored(&hello.address, &node.address),
+        address: if claims_foreign { node.address.clone() } else { reported_or_stored(&hello.address, &node.address) },
         grpc_address: reported_or_stored(&hello.grpc_address, &node.grpc_address),
         cluster_address: reported_or_stored(&hello.cluster_address, &node.cluster_address),
         version: reported_or_stored(&hello.version, &node.version),
         public_names: public_names(view, node, hello),
-        public_addresses: if stores_addresses { report.public_addresses.clone() } else { BTreeSet::new() },
+        public_addresses,
         allowed_binds: allowed_binds(view, node, hello),
         resources: resources(view, hello),
         architecture: architecture(view, hello),

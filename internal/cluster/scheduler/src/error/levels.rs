@@ -7,6 +7,8 @@ use jaco_types::{ErrorCode, UserError};
 pub(crate) enum MissingFeature {
     #[error("a node runs a version that does not support external networks; upgrade all nodes first")]
     ExternalNetworks,
+    #[error("a node runs a version that does not support workers; upgrade all nodes first")]
+    Workers,
     #[error("a node runs a version that does not support IPv6 for containers; upgrade all nodes first")]
     Ipv6Networks,
     #[error(

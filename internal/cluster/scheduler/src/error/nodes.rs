@@ -58,6 +58,19 @@ pub(crate) enum NodeError {
          data directory aside"
     )]
     LastNode(Hostname),
+    #[error("{0} is the last manager of the cluster; first promote another node with `jaco node promote`")]
+    LastManager(Hostname),
+    #[error(
+        "cannot demote {0}: replicated volumes need three managers to fail over; first promote another node with \
+         `jaco node promote`"
+    )]
+    TooFewManagers(Hostname),
+    #[error(
+        "cannot demote {0}: it stores the backup repository; first run `jaco backup init` with a repository elsewhere"
+    )]
+    HostsRepository(Hostname),
+    #[error("{0} is a manager, and managers always serve the ingress; to make it a worker, run `jaco node demote {0}`")]
+    ManagerServesIngress(Hostname),
     #[error("{0} is being removed; it can join again after the removal completes")]
     BeingRemoved(Hostname),
     #[error("cannot drain {hostname}: {unmovable}")]
@@ -105,9 +118,12 @@ impl From<NodeError> for UserError {
         match &error {
             NodeError::NotFound(hostname) => with_code(ErrorCode::NodeNotFound).with("hostname", hostname),
             NodeError::BadLabels { .. } => with_code(ErrorCode::ValidationFailed),
-            NodeError::LastNode(hostname) | NodeError::BeingRemoved(hostname) => {
-                with_code(ErrorCode::Conflict).with("hostname", hostname)
-            }
+            NodeError::LastNode(hostname)
+            | NodeError::LastManager(hostname)
+            | NodeError::TooFewManagers(hostname)
+            | NodeError::HostsRepository(hostname)
+            | NodeError::ManagerServesIngress(hostname)
+            | NodeError::BeingRemoved(hostname) => with_code(ErrorCode::Conflict).with("hostname", hostname),
             NodeError::CannotDrain { hostname, unmovable } => {
                 with_code(ErrorCode::DrainNoPlacement).with("hostname", hostname).with("replicas", &unmovable.all)
             }

@@ -1,7 +1,10 @@
 //! Removes settings that this cluster must not act on from a spec before it is stored.
 
 use jaco_state::View;
-use jaco_types::{ClusterMeta, DeploymentSpec, RevisionCounter, UserError, VolumeCopy, store_key};
+use jaco_types::{
+    ClusterMeta, Constraint, DeploymentSpec, ErrorCode, Node, NodeRole, RevisionCounter, UserError, VolumeCopy,
+    store_key,
+};
 
 use crate::error::MissingFeature;
 
@@ -22,6 +25,31 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
         return None;
     }
     Some(MissingFeature::DependentRestarts { services: names }.into())
+}
+
+/// Removes the `node.role` constraints that exclude managers while the cluster has no worker, and returns a warning.
+/// Earlier versions ignore such a constraint, and files that they applied must still apply.
+pub fn adjust_role_constraints(view: &View, spec: &mut DeploymentSpec) -> Option<UserError> {
+    let has_worker = view.list::<Node>().any(|node| !node.is_manager());
+    let is_supported = view.cluster()?.has_workers();
+    let mut names = Vec::new();
+    for (name, service) in &mut spec.services {
+        service.node_rules.constraints.retain(|constraint| {
+            if constraint.label.as_deref() != Some(Constraint::ROLE) || has_worker {
+                return true;
+            }
+            let allows_managers =
+                constraint.value.eq_ignore_ascii_case(NodeRole::Manager.as_str()) == constraint.equals;
+            names.extend((!allows_managers).then(|| name.to_string()));
+            allows_managers && is_supported
+        });
+    }
+    let text = format!(
+        "the cluster has no worker, so `node.role` has no effect on {}; add one with `jaco node issue-join-token --role \
+         worker`, and apply again",
+        names.join(", ")
+    );
+    (!names.is_empty()).then(|| UserError::new(ErrorCode::ValidationFailed, text))
 }
 
 /// Prevents nodes from creating a missing host path that replicas have already used. This covers paths whose writes

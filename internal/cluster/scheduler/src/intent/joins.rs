@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Actor, ClusterMeta, DataKey, JoinToken, Joiner, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Stored,
-    Tombstone, UserError,
+    Actor, ClusterMeta, DataKey, JoinToken, Joiner, Node, NodeId, NodeRole, NodeSchedulability, NodeState, NodeStatus,
+    Stored, Tombstone, UserError,
 };
 
-use crate::error::JoinError;
+use crate::error::{JoinError, MissingFeature};
 use crate::tombstone::replace_with_tombstone;
 
 /// Maximum lifetime of a join token.
@@ -21,12 +21,15 @@ pub const MAX_JOIN_TOKEN_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 pub fn issue_join_token(
     view: &View,
     hash: String,
-    lifetime: Duration,
+    (lifetime, role): (Duration, NodeRole),
     now_ms: u64,
     actor: &str,
 ) -> Result<(Transaction, JoinToken), UserError> {
     if lifetime.is_zero() || lifetime > MAX_JOIN_TOKEN_TTL {
         return Err(JoinError::BadLifetime.into());
+    }
+    if role == NodeRole::Worker && !view.cluster().is_some_and(ClusterMeta::has_workers) {
+        return Err(MissingFeature::Workers.into());
     }
     let token = JoinToken {
         hash: hash.clone(),
@@ -34,6 +37,7 @@ pub fn issue_join_token(
         issued_at_ms: now_ms,
         expires_at_ms: now_ms.saturating_add(u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX)),
         used_by: None,
+        role,
     };
     let mut transaction = Transaction::new(actor);
     transaction.within_quota(Growth::default());
@@ -42,7 +46,9 @@ pub fn issue_join_token(
     for expired in view.list::<JoinToken>().filter(|token| token.expires_at_ms <= now_ms) {
         transaction.delete::<JoinToken>(expired.hash.clone());
     }
-    transaction.audit("join_token_issued", [("expires_at_ms", token.expires_at_ms.to_string())]);
+    let worker = (role == NodeRole::Worker).then(|| ("role", role.to_string()));
+    transaction
+        .audit("join_token_issued", [("expires_at_ms", token.expires_at_ms.to_string())].into_iter().chain(worker));
     transaction.put(token.clone());
     Ok((transaction, token))
 }
@@ -85,7 +91,8 @@ pub fn admit(view: &View, joining_node: &JoiningNode, now_ms: u64) -> Result<Adm
     }
     let id = joining_node.node.id.to_string();
     let hostname = &joining_node.node.hostname;
-    let is_name_taken = view.list::<Node>().any(|node| node.hostname == *hostname && !is_replaceable(view, node.id));
+    let may_replace = |node: &Node| is_replaceable(view, node.id) && node.role == joining_node.node.role;
+    let is_name_taken = view.list::<Node>().any(|node| node.hostname == *hostname && !may_replace(node));
     if is_name_taken || view.get::<Node>(&id).is_some() || view.get::<Tombstone>(&id).is_some() {
         return Err(JoinError::AlreadyMember(hostname.clone()).into());
     }
@@ -98,7 +105,7 @@ fn is_replaceable(view: &View, node: NodeId) -> bool {
 }
 
 /// Returns the transaction for a join that was admitted as new. It adds the node and marks the token as used.
-/// `data_keys` lists the data keys, each with a copy for the new node.
+/// `data_keys` lists the data keys, each with a copy for the new node if it is a manager.
 ///
 /// Every join writes the data keys and checks that they are unchanged. Of two concurrent joins with the same name or
 /// token, one is therefore rejected and must be validated again.

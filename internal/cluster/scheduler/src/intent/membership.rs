@@ -115,15 +115,18 @@ fn plan_operation(
     Ok((transaction, operation))
 }
 
-/// Rejects the removal of the last node. The transaction checks that another node remains, because that node could be
-/// removed concurrently.
-fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -> Result<(), NodeError> {
+/// Rejects the removal or demotion of the last manager. The transaction checks that another one remains, because that
+/// one could be removed concurrently.
+pub(super) fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -> Result<(), NodeError> {
     let is_removed = |other: &Node| {
         let operation = view.get::<NodeOperation>(&other.id.to_string());
         operation.is_some_and(|operation| operation.kind == NodeOperationKind::Remove && !operation.timed_out)
     };
-    let Some(remaining) = view.list::<Node>().find(|other| other.id != node.id && !is_removed(other)) else {
-        return Err(NodeError::LastNode(node.hostname.clone()));
+    let Some(remaining) = view.managers().find(|other| other.id != node.id && !other.is_demoting && !is_removed(other))
+    else {
+        let hostname = node.hostname.clone();
+        let has_workers = view.list::<Node>().any(|other| !other.is_manager() || other.is_demoting);
+        return Err(if has_workers { NodeError::LastManager(hostname) } else { NodeError::LastNode(hostname) });
     };
     let key = remaining.id.to_string();
     transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));

@@ -30,7 +30,8 @@ pub fn one_off_node(
     let paths = data_mounts(spec, service)
         .filter(|mount| mount.is_written && mount.path().is_some() && service.reschedule != Reschedule::Always);
     let eligible = cluster.eligible().filter(|node| !excluded.contains_key(&node.id) && is_in_hosts(node.hostname));
-    let mut eligible = Vec::from_iter(eligible);
+    // A worker has the secrets only of the services whose replicas or data it has.
+    let mut eligible = Vec::from_iter(eligible.filter(|node| view.worker(node.id).is_none()));
     eligible.sort_by_key(|node| !node.is_healthy);
     let mut nodes = service
         .container

@@ -183,9 +183,11 @@ pub(crate) fn check_node_operation(view: &View, node: NodeId, kind: NodeOperatio
         }
     }
     let removals = view.list::<NodeOperation>().filter(|other| other.kind == NodeOperationKind::Remove);
-    let leaving = removals.filter(|other| other.node != node && !other.timed_out).count();
-    let ends_failover =
-        (MIN_VOTERS..=MIN_VOTERS + leaving).contains(&view.count::<Node>()) && is_responsive(view, node);
+    let is_manager = |node| view.worker(node).is_none();
+    let leaving = removals.filter(|other| other.node != node && !other.timed_out && is_manager(other.node)).count();
+    let ends_failover = (MIN_VOTERS..=MIN_VOTERS + leaving).contains(&view.managers().count())
+        && is_manager(node)
+        && is_responsive(view, node);
     let replicated = view.list::<ReplicatedVolume>().find(|record| record.holds_data());
     if let Some(record) = replicated.filter(|_| kind == NodeOperationKind::Remove && ends_failover) {
         return Err(ReplicationError::TooFewLeft { name: record.name(), host: node_name(view, node) });

@@ -25,7 +25,7 @@ pub(super) fn deploy(world: &World, spec: DeploymentSpec) {
 }
 
 /// Returns a cluster whose database runs on `a`.
-fn running() -> World {
+pub(super) fn running() -> World {
     let world = World::current(&["a", "b", "c"]);
     deploy(&world, shop([("db", db())]));
     assert_eq!(placed(&world), ["db a"]);

@@ -39,6 +39,13 @@ pub(crate) enum PartError {
         size_text(*.free_bytes)
     )]
     InsufficientSpace { needed_bytes: u64, free_bytes: u64 },
+    #[error(
+        "a worker's volumes pass through a manager's disk, which needs {} but has only {} free; free up disk space on \
+         the leader, or for a restore, on the node that you are connected to",
+        size_text(*.needed_bytes),
+        size_text(*.free_bytes)
+    )]
+    NoSpaceToRelay { needed_bytes: u64, free_bytes: u64 },
 }
 
 impl From<PartError> for UserError {
@@ -51,7 +58,8 @@ impl From<PartError> for UserError {
                 coded(ErrorCode::Conflict)
             }
             PartError::TooManyVolumes { .. } => coded(ErrorCode::RequestTooLarge),
-            PartError::InsufficientSpace { needed_bytes, free_bytes } => {
+            PartError::InsufficientSpace { needed_bytes, free_bytes }
+            | PartError::NoSpaceToRelay { needed_bytes, free_bytes } => {
                 coded(ErrorCode::DiskFull).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes)
             }
         }

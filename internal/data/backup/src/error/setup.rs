@@ -64,6 +64,8 @@ pub(crate) enum InitError {
     NodeNeeded,
     #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
     NodeNotNeeded,
+    #[error("{0} is a worker, and must not store the other nodes' backups; choose a manager with --node")]
+    OnWorker(jaco_types::Hostname),
     #[error("a backup is running; change the repository once `jaco backup status` shows that it has finished")]
     BackupRunning,
 }
@@ -76,7 +78,7 @@ impl From<InitError> for UserError {
             InitError::MalformedKey(_) | InitError::WrongKey => {
                 coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file")
             }
-            InitError::NodeNeeded | InitError::NodeNotNeeded => coded(ErrorCode::Usage),
+            InitError::NodeNeeded | InitError::NodeNotNeeded | InitError::OnWorker(_) => coded(ErrorCode::Usage),
             InitError::BackupRunning => coded(ErrorCode::Conflict),
         }
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use jaco_proto::v1::PartAnswer;
-use jaco_proto::v1::part_answer::Reached;
+use jaco_proto::v1::part_answer::{Answer, Reached};
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_types::{DeploymentName, UserError};
 use jaco_volumes::{DiskUsage, Output, RestoreTarget, Staged, Staging};
@@ -34,7 +34,7 @@ struct Target {
 
 pub(super) async fn restore(
     backups: &Backups,
-    access: &Access,
+    access: Option<&Access>,
     request: &Fetch,
     commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
@@ -49,7 +49,7 @@ pub(super) async fn restore(
 
 async fn fetch_and_replace(
     backups: &Backups,
-    access: &Access,
+    access: Option<&Access>,
     request: &Fetch,
     mut commands: CommandStream<'_>,
     targets: &mut Vec<Target>,
@@ -57,7 +57,7 @@ async fn fetch_and_replace(
     let output = commands.output;
     let report = |activity: &str| progress(output, activity, 0);
     let fetch_and_lock = async {
-        fetch(backups, access, request, output, targets).await?;
+        fetch(backups, access, request, &mut commands, targets).await?;
         let Order::Hold(_) = commands.acknowledge(Reached::default()).await? else {
             return Err(PartError::Aborted.into());
         };
@@ -114,15 +114,15 @@ async fn replace(targets: &mut [Target], mut commands: CommandStream<'_>) -> Res
     tokio::try_join!(try_join_all(replacements), output.until_disconnected(decide)).map(drop)
 }
 
-/// Opens the volumes and downloads their data.
+/// Opens the volumes and downloads their data. A worker has no `access`, and receives the data from the manager.
 async fn fetch(
     backups: &Backups,
-    access: &Access,
+    access: Option<&Access>,
     request: &Fetch,
-    output: &Output<PartAnswer>,
+    commands: &mut CommandStream<'_>,
     targets: &mut Vec<Target>,
 ) -> Result<(), UserError> {
-    let volumes = &backups.parts().volumes;
+    let (volumes, output) = (&backups.parts().volumes, commands.output);
     if request.volumes.len() > Staging::MAX_VOLUMES {
         return Err(PartError::TooManyVolumes { max: Staging::MAX_VOLUMES }.into());
     }
@@ -132,7 +132,7 @@ async fn fetch(
     for requested in &request.volumes {
         let deployment = DeploymentName::new(&requested.deployment).ok();
         let mut open = volumes.open_for_restore(&requested.engine_name, deployment.as_ref(), &report).await?;
-        let is_direct = open.volume.begin_fill().await?;
+        let is_direct = access.is_some() && open.volume.begin_fill().await?;
         let usage = open.volume.measure().await?;
         let saved_bytes = if request.discards_content { 0 } else { usage.used_bytes };
         // A restore unpacks next to the current content, so the data is briefly on disk twice.
@@ -142,6 +142,13 @@ async fn fetch(
         targets.push(Target { open, scratch });
     }
     check_disk_space(needed_bytes, free_bytes)?;
+    let Some(access) = access else {
+        output.send(PartAnswer { answer: Some(Answer::Reached(Reached::default())) }).await;
+        for scratch in targets.iter_mut().filter_map(|target| target.scratch.as_mut()) {
+            scratch.unpack(commands.archive()).await?;
+        }
+        return Ok(());
+    };
     let names =
         targets.iter().map(|target| target.scratch.as_ref().map_or(target.open.name.clone(), |scratch| scratch.name()));
     download(backups, access, request.volumes.iter().zip(Vec::from_iter(names)), output).await

@@ -27,7 +27,7 @@ use crate::{Backups, added_bytes, copies};
 
 pub(super) async fn save(
     backups: &Backups,
-    access: &Access,
+    access: Option<&Access>,
     command: &Save,
     commands: CommandStream<'_>,
 ) -> Result<Reached, UserError> {
@@ -43,7 +43,7 @@ pub(super) async fn save(
 
 async fn stage_and_upload(
     backups: &Backups,
-    access: &Access,
+    access: Option<&Access>,
     order: &Save,
     mut commands: CommandStream<'_>,
     staging: &mut Staging,
@@ -97,6 +97,12 @@ async fn stage_and_upload(
     let upload = async {
         let next = if let Some(next) = next { next } else { commands.acknowledge(Reached::default()).await? };
         let Order::Upload(Upload { tags, time_ms }) = next else { return Err(PartError::Aborted.into()) };
+        let Some(access) = access else {
+            for copy in staging.copies() {
+                commands.send_archive(copy.pack().await?).await?;
+            }
+            return Ok(Vec::new());
+        };
         let volumes =
             staging.copies().iter().zip(&names).map(|(copy, name)| (copy.name(), volume_path(name))).collect();
         let command = Command::SaveVolumes(volumes, SnapshotMetadata { host: backups.local_hostname(), time_ms, tags });

@@ -206,6 +206,14 @@ impl Staged for Volume {
         done(stream::iter([Ok(Bytes::from(self.disk.lock().volumes[&self.name()].clone()))]).boxed())
     }
 
+    fn unpack<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            let chunks: Vec<Bytes> = futures_util::TryStreamExt::try_collect(archive).await?;
+            self.disk.lock().volumes.insert(self.name(), chunks.concat());
+            Ok(())
+        })
+    }
+
     fn discard(self: Box<Self>) -> Call<'static, ()> {
         self.disk.lock().volumes.remove(&self.name());
         done(())

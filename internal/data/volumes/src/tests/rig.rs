@@ -181,6 +181,13 @@ struct MemoryStaged {
 }
 
 impl Staged for MemoryStaged {
+    fn unpack<'a>(&'a mut self, archive: ChunkStream<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            self.copy = futures_util::TryStreamExt::try_collect::<Vec<_>>(archive).await?.concat();
+            Ok(())
+        })
+    }
+
     fn name(&self) -> String {
         format!("staged-{}", self.name)
     }

@@ -23,7 +23,7 @@ use crate::access::calls::{self, Requirement, Rule};
 use crate::access::credentials::Credentials;
 use crate::access::identify::identify;
 use crate::access::open_response::{OpenResponse, OpenStreams};
-use crate::access::permit::{is_served_by_clone, is_served_without_leader, permit, permit_scope};
+use crate::access::permit::{is_served_by_clone, is_served_without_leader, permit, permit_on_worker, permit_scope};
 use crate::access::quorum::Quorum;
 use crate::access::token_index::TokenIndex;
 use crate::caller::Caller;
@@ -133,6 +133,9 @@ impl Authorizer {
             && !is_served_by_clone(path, &caller)
         {
             return Err(crate::clone_status::clone_error(&original));
+        }
+        if self.inner.consensus.is_worker() {
+            permit_on_worker(path)?;
         }
         let requirement = calls::requirement(path, rule);
         self.inner.quorum.check(requirement)?;

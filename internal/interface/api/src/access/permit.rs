@@ -69,6 +69,28 @@ pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError>
     Ok(())
 }
 
+/// Rejects the calls that a worker's control socket does not serve: all but those about the node itself. A worker has
+/// only a part of the cluster state, and the leader would reject its changes anyway.
+pub(super) fn permit_on_worker(path: &str) -> Result<(), UserError> {
+    const SERVED: [&str; 10] = [
+        "Cluster/Init",
+        "Cluster/NodeJoin",
+        "Cluster/Status",
+        "Networks/CheckMesh",
+        "Node/Diagnose",
+        "Node/SetLogLevel",
+        "Node/Status",
+        "Upgrades/Begin",
+        "Upgrades/Finish",
+        "Upgrades/Get",
+    ];
+    if path.strip_prefix("/jaco.v1.").is_some_and(|method| SERVED.contains(&method)) {
+        return Ok(());
+    }
+    let text = "this node is a worker, which serves only its own status; run this command on a manager";
+    Err(UserError::new(ErrorCode::PermissionDenied, text))
+}
+
 /// Returns whether a clone (a host started from a copy of another node's disk) serves this call. It rejects most calls,
 /// because they would show a misleading view of the cluster, or might start a container.
 pub(super) fn is_served_by_clone(path: &str, caller: &Caller) -> bool {

@@ -16,7 +16,7 @@ impl Api {
         let view = self.view()?;
         let cluster_only = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());
         let cluster_only = Vec::from_iter(cluster_only.map(|(digest, _)| digest.to_string()));
-        if cluster_only.is_empty() || view.count::<Node>() < 2 {
+        if cluster_only.is_empty() || view.managers().count() < 2 {
             return Ok(());
         }
         let responses = self.call_all_nodes(&view, v1::NodeImagesRequest {}).await;

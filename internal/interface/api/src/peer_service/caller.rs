@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use jaco_identity::RemoteIdentity;
 use jaco_proto::to_status;
 use jaco_state::View;
-use jaco_types::{ErrorCode, NodeId, UserError};
+use jaco_types::{ErrorCode, Node, NodeId, NodeRole, UserError};
 use tonic::{Request, Status};
 
-use super::InternalApi;
+use super::{InternalApi, permissions};
 use crate::access::identify::check_node;
 use crate::connections::tls_listener::TlsClient;
 
@@ -21,6 +21,8 @@ pub(super) struct CallingNode {
     incarnation: u64,
     /// The node's source address.
     address: IpAddr,
+    /// The role for which the certificate was issued.
+    certified_role: NodeRole,
 }
 
 impl CallingNode {
@@ -28,7 +30,9 @@ impl CallingNode {
         let rejected =
             || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port accepts only cluster nodes"));
         let client = extensions.get::<TlsClient>().ok_or_else(rejected)?;
-        let RemoteIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
+        let RemoteIdentity::Node { node_id, public_key, incarnation, expired: false, is_worker, .. } =
+            &*client.identity
+        else {
             return Err(rejected());
         };
         Ok(CallingNode {
@@ -36,7 +40,14 @@ impl CallingNode {
             public_key: public_key.to_string(),
             incarnation: *incarnation,
             address: client.address,
+            certified_role: if *is_worker { NodeRole::Worker } else { NodeRole::Manager },
         })
+    }
+
+    /// Returns the role in the node's record, which may have changed since the certificate was issued. The certificate
+    /// decides only for a node without a record, so that a lagging manager never takes a new worker for a Raft member.
+    fn role(&self, view: &View) -> NodeRole {
+        view.get::<Node>(&self.id.to_string()).map_or(self.certified_role, |node| node.role)
     }
 
     fn check(&self, view: &View) -> Result<(), UserError> {
@@ -55,7 +66,7 @@ pub(super) struct RaftSender {
 impl RaftSender {
     pub(super) fn is_accepted(&self, view: &View) -> bool {
         match self.node.check(view) {
-            Ok(()) => true,
+            Ok(()) => self.node.role(view) == NodeRole::Manager,
             Err(error) => self.is_confirmed && error.code == ErrorCode::NodeUnknown,
         }
     }
@@ -64,6 +75,13 @@ impl RaftSender {
 impl InternalApi {
     /// Checks that the calling node may make this call, before the body is read.
     pub(crate) async fn authorize(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
+        let node = CallingNode::of(extensions)?;
+        let is_unknown = node.check(&self.store.view()).is_err_and(|error| error.code == ErrorCode::NodeUnknown);
+        if is_unknown && self.role() == NodeRole::Worker {
+            // The update that introduces the caller may still be on its way. Without a leader, the check below fails.
+            drop(self.store.linearizable_view().await);
+        }
+        permissions::check(path, node.role(&self.store.view()), self.role()).map_err(|error| to_status(&error))?;
         match path {
             "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream" => self.sender(extensions).await.map(drop),
             "/jaco.v1.Internal/Session" => self.member_or_removed_node(extensions).map(drop),
@@ -78,7 +96,7 @@ impl InternalApi {
 
     fn member_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
-        node.check(&self.parts.store.view()).map_err(|error| to_status(&error))?;
+        node.check(&self.store.view()).map_err(|error| to_status(&error))?;
         Ok(node.id)
     }
 
@@ -88,7 +106,7 @@ impl InternalApi {
     /// session, and includes its Raft term as proof of leadership. Any other node responds with the name of the leader.
     pub(super) fn member_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
-        match node.check(&self.parts.store.view()) {
+        match node.check(&self.store.view()) {
             Ok(()) => Ok(node.id),
             Err(error) if error.code == ErrorCode::NodeRemoved => Ok(node.id),
             Err(error) => Err(to_status(&error)),
@@ -99,11 +117,11 @@ impl InternalApi {
     /// unknown sender.
     pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<RaftSender, Status> {
         let node = CallingNode::of(extensions)?;
-        let checked = node.check(&self.parts.store.view());
+        let checked = node.check(&self.store.view());
         let Err(error) = checked else { return Ok(RaftSender { node, is_confirmed: false }) };
         let is_unknown = error.code == ErrorCode::NodeUnknown;
         // Boxed, because it would otherwise increase the size of every call's future.
-        if is_unknown && Box::pin(self.parts.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
+        if is_unknown && Box::pin(self.raft()?.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
             return Ok(RaftSender { node, is_confirmed: true });
         }
         Err(to_status(&error))

@@ -40,7 +40,7 @@ fn streamed<T: 'static>(replies: crate::Responses<T>) -> Response<ResponseStream
 impl Internal for InternalApi {
     async fn peer(&self, request: Request<v1::PeerMessage>) -> RpcResult<v1::PeerMessage> {
         let sender = self.sender(request.extensions()).await?;
-        let message = self.parts.peers.receive_encoded(sender.node.id, request.into_inner().message).await;
+        let message = self.raft()?.peers.receive_encoded(sender.node.id, request.into_inner().message).await;
         Ok(Response::new(v1::PeerMessage { message }))
     }
 
@@ -49,7 +49,7 @@ impl Internal for InternalApi {
     async fn peer_stream(&self, request: Request<Streaming<v1::PeerMessage>>) -> RpcResult<Self::PeerStreamStream> {
         let sender = self.sender(request.extensions()).await?;
         let node = sender.node.id;
-        let store = Arc::clone(&self.parts.store);
+        let store = Arc::clone(&self.store);
         // A broken connection ends the message stream.
         let mut incoming = request.into_inner();
         let messages = futures_util::stream::poll_fn(move |context| {
@@ -60,7 +60,7 @@ impl Internal for InternalApi {
                 Some(message?.ok()?.message)
             })
         });
-        let replies = self.parts.peers.receive_stream_encoded(node, Box::pin(messages));
+        let replies = self.raft()?.peers.receive_stream_encoded(node, Box::pin(messages));
         Ok(Response::new(Box::pin(replies.map(|message| Ok(v1::PeerMessage { message })))))
     }
 
@@ -69,6 +69,50 @@ impl Internal for InternalApi {
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> RpcResult<Self::SessionStream> {
         let node = self.member_or_removed_node(request.extensions())?;
         Ok(Response::new(Box::pin(self.sessions()?.serve(node, messages(request)).map(Ok))))
+    }
+
+    type AssignmentStream = ResponseStream<v1::AssignmentUpdate>;
+
+    async fn assignment(
+        &self,
+        request: Request<Streaming<v1::AssignmentRequest>>,
+    ) -> RpcResult<Self::AssignmentStream> {
+        let caller = self.caller(&request)?;
+        Ok(streamed(self.dispatcher()?.assignment(caller, messages(request))))
+    }
+
+    async fn read_index(&self, request: Request<v1::ReadIndexRequest>) -> RpcResult<v1::ReadIndexResponse> {
+        self.caller(&request)?;
+        respond(self.dispatcher()?.read_index()).await
+    }
+
+    async fn propose(&self, request: Request<v1::WorkerProposal>) -> RpcResult<v1::ProposalOutcome> {
+        let caller = self.caller(&request)?;
+        respond(self.dispatcher()?.propose(caller, request.into_inner())).await
+    }
+
+    async fn change_addresses(&self, request: Request<v1::AddressRequest>) -> RpcResult<v1::AddressResponse> {
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
+        respond(async {
+            api.check_leader()?;
+            api.parts().network.change_addresses(caller, request.into_inner()).await.map(|()| v1::AddressResponse {})
+        })
+        .await
+    }
+
+    async fn commit_move(&self, request: Request<v1::CommitMoveRequest>) -> RpcResult<v1::CommitMoveResponse> {
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
+        respond(async {
+            api.check_leader()?;
+            api.parts().volumes.end_move_of(caller, request.into_inner()).await.map(|()| v1::CommitMoveResponse {})
+        })
+        .await
+    }
+
+    async fn report_upgrade(&self, request: Request<v1::UpgradeReport>) -> RpcResult<v1::UpgradeStepResponse> {
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
+        respond(async { api.report_upgrade(caller, request.into_inner()).await.map(|()| v1::UpgradeStepResponse {}) })
+            .await
     }
 
     async fn relocate(&self, request: Request<v1::RelocateRequest>) -> RpcResult<v1::RelocateResponse> {
@@ -87,8 +131,9 @@ impl Internal for InternalApi {
     async fn confirm_node(&self, request: Request<v1::ConfirmNodeRequest>) -> RpcResult<v1::ConfirmNodeResponse> {
         self.caller(&request)?;
         let v1::ConfirmNodeRequest { node_id, public_key } = request.into_inner();
-        let view = self.parts.store.view();
-        let confirmed = check_node(&view, NodeId(node_id), &public_key, view.incarnation()).is_ok();
+        let view = self.store.view();
+        let confirmed = check_node(&view, NodeId(node_id), &public_key, view.incarnation()).is_ok()
+            && view.worker(NodeId(node_id)).is_none();
         Ok(Response::new(v1::ConfirmNodeResponse { confirmed }))
     }
 
@@ -108,7 +153,8 @@ impl Internal for InternalApi {
     }
 
     async fn copy_logs(&self, request: Request<v1::CopyLogsRequest>) -> RpcResult<v1::LogCursor> {
-        self.reply(request).await
+        let caller = self.caller(&request)?;
+        respond(self.daemon()?.parts().logs.store_copy(caller, request.into_inner())).await
     }
 
     async fn purge_logs(&self, request: Request<v1::PurgeLogsRequest>) -> RpcResult<v1::PurgedLogs> {
@@ -165,11 +211,12 @@ impl Internal for InternalApi {
     }
 
     async fn read_blob(&self, request: Request<v1::BlobPiece>) -> RpcResult<v1::BlobPiece> {
-        self.caller(&request)?;
-        let parts = self.daemon()?.parts();
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
         let chunk = request.into_inner();
         respond(async {
-            Ok(v1::BlobPiece { data: parts.blobs()?.read(chunk.blob.parse()?, chunk.offset).await?, ..chunk })
+            let blob = chunk.blob.parse()?;
+            api.check_blob_read(caller, &blob).await?;
+            Ok(v1::BlobPiece { data: api.parts().blobs()?.read(blob, chunk.offset).await?, ..chunk })
         })
         .await
     }
@@ -190,9 +237,14 @@ impl Internal for InternalApi {
         &self,
         request: Request<Streaming<v1::ImageBlobRequest>>,
     ) -> RpcResult<Self::ReadImageBlobStream> {
-        self.caller(&request)?;
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
         let first = request.into_inner().message().await?;
-        respond(self.daemon()?.send_image_blob(first)).await
+        respond(async {
+            let request = crate::images::blob_request(first.unwrap_or_default())?;
+            api.check_image_read(caller, &request).await?;
+            api.send_image_blob(request).await
+        })
+        .await
     }
 
     async fn keep_image(&self, request: Request<v1::KeepImageRequest>) -> RpcResult<v1::KeepImageResponse> {
@@ -253,8 +305,13 @@ impl Internal for InternalApi {
         &self,
         request: Request<Streaming<v1::ReceiveVolumeRequest>>,
     ) -> RpcResult<Self::ReceiveVolumeStream> {
-        self.caller(&request)?;
-        Ok(streamed(self.daemon()?.parts().volumes.receive(messages(request))))
+        let (caller, api) = (self.caller(&request)?, self.daemon()?);
+        let mut messages = messages(request);
+        let first = messages.next().await.unwrap_or_default();
+        if let Some(v1::receive_volume_request::Message::Start(start)) = &first.message {
+            api.check_volume_transfer(caller, &start.engine_name).await.map_err(|error| to_status(&error))?;
+        }
+        Ok(streamed(api.parts().volumes.receive(futures_util::stream::iter([first]).chain(messages).boxed())))
     }
 
     type RunBackupTaskStream = ResponseStream<v1::BackupEvent>;

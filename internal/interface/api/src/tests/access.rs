@@ -88,6 +88,7 @@ fn operator(name: &str, digits: &str, not_after_ms: u64) -> RemoteIdentity {
 
 fn node(id: u64, digits: &str, expired: bool) -> RemoteIdentity {
     RemoteIdentity::Node {
+        is_worker: false,
         node_id: NodeId(id),
         public_key: key(digits).parse().unwrap(),
         incarnation: jaco_testkit::INCARNATION,

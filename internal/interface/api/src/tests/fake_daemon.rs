@@ -251,6 +251,10 @@ impl Containers for FakeDaemon {
 }
 
 impl crate::NodeNetwork for FakeDaemon {
+    fn change_addresses(&self, _: jaco_types::NodeId, _: v1::AddressRequest) -> BoxFuture<'_, Result<(), UserError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn check_mesh(&self, _: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
         Box::pin(async { Ok(Default::default()) })
     }

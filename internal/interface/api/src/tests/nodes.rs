@@ -153,7 +153,7 @@ async fn a_follower_forwards_only_joins_with_a_valid_token() {
         .parts()
         .enrollment()
         .unwrap()
-        .issue_join_token(&hash, Duration::from_secs(600), "local", None)
+        .issue_join_token(&hash, (Duration::from_secs(600), Default::default()), "local", None)
         .await
         .unwrap();
     server.store.write(|all| _ = all.put(ready_node(7, "leader").node).put(ready_node(8, "away").node)).unwrap();

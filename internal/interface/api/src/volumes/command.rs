@@ -41,9 +41,12 @@ impl Api {
         let events = if let Some(events) = self.command_replicated(&view, &command, node.id).await? {
             events
         } else if node.id == self.parts().node {
+            self.parts().volumes.admit_workers(&command, node.id).await?;
             self.parts().volumes.start(command, archive)
         } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
-            open_node_stream(peers, node, messages::to_node(command, archive)).await?
+            self.parts().volumes.admit_workers(&command, node.id).await?;
+            let events = open_node_stream(peers, node, messages::to_node(command.clone(), archive)).await?;
+            self.parts().volumes.finish_for_worker(command, node.id, events)
         } else {
             let responses =
                 open_node_stream(peers, node, messages::to_older_node(command, &node.hostname, archive)).await?;
@@ -61,7 +64,11 @@ impl Api {
         command: Command,
         archive: ChunkStream<'static>,
     ) -> Result<Responses<v1::VolumeEvent>, UserError> {
-        self.authorize_volume_command(&command).await?;
+        // A worker has no tokens, and relies on the check that the calling manager has made.
+        match self.parts().consensus.is_worker() {
+            true => drop(self.linearizable_view().await?),
+            false => drop(self.authorize_volume_command(&command).await?),
+        }
         Ok(self.parts().volumes.start(command, archive))
     }
 

@@ -1,6 +1,6 @@
 //! Parses `deploy.placement`.
 
-use jaco_types::{Constraint, NodeRules};
+use jaco_types::{Constraint, NodeRole, NodeRules};
 
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
@@ -43,16 +43,21 @@ fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<
         return Some(Constraint { label, equals, value: value.to_owned() });
     }
     if subject == "node.role" {
-        report.note(
-            "deploy.placement.role",
-            field,
-            "`node.role` has no effect, because every node is both a manager and a worker",
-        );
-    } else if subject != "node.platform.os" || value.eq_ignore_ascii_case("linux") != equals {
+        let role = NodeRole::ALL.iter().find(|role| role.as_str().eq_ignore_ascii_case(value));
+        if role.is_none() {
+            report.note(
+                "deploy.placement.role",
+                field,
+                "this constraint has no effect; a role is `manager` or `worker`",
+            );
+        }
+        return role.map(|role| Constraint { equals, ..Constraint::on_role(*role) });
+    }
+    if subject != "node.platform.os" || value.eq_ignore_ascii_case("linux") != equals {
         report.reject(
             "deploy.placement.subject",
             field,
-            "unsupported constraint; use node.hostname or node.labels.NAME, and set labels with `jaco node label`",
+            "unsupported constraint; use node.hostname, node.role or node.labels.NAME, and set labels with `jaco node label`",
         );
     }
     None

@@ -40,6 +40,8 @@ pub(super) fn list(user: &UserContext, status: &v1::StatusResponse, with_buttons
             NodeState::Down => Tone::Bad,
         };
         let role = match node.suffrage() {
+            _ if node.role() == v1::NodeRole::Worker && node.serves_ingress => "worker with ingress",
+            _ if node.role() == v1::NodeRole::Worker => "worker",
             _ if user.cluster.leader.as_ref() == Some(&node.hostname) => "leader",
             v1::Suffrage::Voter => "voter",
             v1::Suffrage::Nonvoter => "learner",

@@ -86,9 +86,11 @@ impl NodeReachability {
             false => status.reachability(pings),
         };
         let all = view.list::<NodeStatus>().map(|status| (status.id, reachability(status)));
+        // The other nodes let a worker reach their containers only if it serves the ingress.
+        let serves_ingress = view.worker(local_node).is_none_or(|worker| worker.has_ingress);
         NodeReachability {
             local_node,
-            in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).collect(),
+            in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).filter(|_| serves_ingress).collect(),
             impaired: all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect(),
         }
     }

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use jaco_proto::v1::address_request::Change;
 use jaco_runtime::NetworkError;
 use jaco_state::commit;
 use jaco_types::{ClusterMeta, NetworkScope, Subnet, label};
@@ -63,6 +64,10 @@ impl Bridges {
             if belongs_to_cluster && belongs_to_network {
                 self.engine().remove_network(&found.id).await?;
             }
+        }
+        if let Some((allocator, scope)) = self.shared.options.allocator.as_ref().zip(scope) {
+            let change = Change::Free(scope.engine_name());
+            return allocator.request(&**store, change, (&[], &[])).await.map_err(NetworkError::NotReady);
         }
         while let Some(transaction) = scope.and_then(|scope| self.addresses(&store.view(), cluster).free(scope)) {
             commit(store, transaction).await.map_err(|error| NetworkError::NotReady(error.user_error()))?;

@@ -32,6 +32,10 @@ const INTERNAL: &str = "internal";
 /// The bridges of networks with IPv6.
 const DUAL_STACK: &str = "dual_stack";
 
+/// The mesh addresses of the workers, and of those among them that do not serve the ingress.
+const WORKERS: &str = "workers";
+const WITHOUT_INGRESS: &str = "without_ingress";
+
 /// The chains that count packets before and after the host's other firewalls, with their priorities. The first chain of
 /// each pair counts new connections through the WireGuard mesh, and the second counts DNS queries.
 pub(super) const COUNTING_CHAINS: [([&str; 2], i32); 2] =
@@ -68,6 +72,17 @@ pub struct Policy {
     /// when such a connection's container is gone and nothing else would notify the client. Later, the connection may
     /// just have been idle for longer than the conntrack timeout.
     pub resets_untracked: bool,
+    /// The workers among this node's peers, by mesh address.
+    pub workers: BTreeMap<Ipv4Addr, WorkerAccess>,
+}
+
+/// What a worker may reach from its mesh address.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WorkerAccess {
+    /// Whether it may reach the containers of every network.
+    pub serves_ingress: bool,
+    /// The TCP ports of this host: those of the volumes that both nodes replicate.
+    pub ports: BTreeSet<u16>,
 }
 
 /// A bridge on this node.
@@ -197,6 +212,13 @@ impl Policy {
         sets.push(Set { kind: SetKind::Ipv6Ranges, ..ranges("inside6", &self.ipv6_ranges) });
         sets.push(ranges(sandboxes::BLOCKED, &self.sandboxes.blocked_ranges(&self.cluster_ranges)));
         sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
+        if !self.workers.is_empty() {
+            let addresses = |includes_ingress: bool| {
+                let workers = self.workers.iter().filter(|(_, access)| includes_ingress || !access.serves_ingress);
+                Vec::from_iter(workers.map(|(address, _)| Ipv4Net::from(*address)))
+            };
+            sets.extend([ranges(WORKERS, &addresses(true)), ranges(WITHOUT_INGRESS, &addresses(false))]);
+        }
         if self.sandboxes.limits_connections {
             // At this priority, a packet has its conntrack entry, which is added to the kernel's table only if the
             // packet is accepted.
@@ -270,9 +292,10 @@ impl Policy {
             rule(&[Is(In, Mesh), InRange(Source, self.mesh), ToPort(Protocol::Udp, TAILSCALE_PORT)], Drop, "Tailscale"),
             rule(&[Established], Accept, "answers to the host"),
             rule(&[Is(In, AnyBridge), InRange(Destination, self.mesh)], Drop, "from a container to a mesh address"),
-            rule(&[Is(In, Mesh), InRange(Source, self.mesh)], Accept, "another node"),
-            rule(&[Is(In, Mesh)], Drop, "a container of another node"),
         ];
+        rules.extend(self.input_from_workers());
+        rules.push(rule(&[Is(In, Mesh), InRange(Source, self.mesh)], Accept, "another node"));
+        rules.push(rule(&[Is(In, Mesh)], Drop, "a container of another node"));
         rules.extend(self.sandboxes.input(self.dns_port));
         for protocol in [Protocol::Udp, Protocol::Tcp] {
             rules.push(rule(&[Is(In, AnyBridge), ToPort(protocol, self.dns_port)], Accept, "the resolver"));
@@ -283,12 +306,31 @@ impl Policy {
         rules
     }
 
+    /// Keeps workers away from this host's sandboxes and from other nodes' replicated volumes. TCP is reset, because a
+    /// reset is how a node that ignores pings shows that it is reachable.
+    fn input_from_workers(&self) -> Vec<Rule> {
+        let mut rules = Vec::new();
+        for (address, access) in &self.workers {
+            let to_port = |port: &u16| [Is(In, Mesh), InRange(Source, (*address).into()), ToPort(Protocol::Tcp, *port)];
+            rules.extend(access.ports.iter().map(|port| rule(&to_port(port), Accept, "a replicated volume")));
+        }
+        if !self.workers.is_empty() {
+            let from_worker = |protocol| [Is(In, Mesh), InSet(Source, WORKERS), protocol];
+            rules.push(rule(&from_worker(Tcp), ResetTcp, "from a worker"));
+            rules.push(rule(&from_worker(ToPorts(Protocol::Udp, 1, u16::MAX)), Drop, "from a worker"));
+        }
+        rules
+    }
+
     /// Returns the rules for packets to the cluster's ranges. They check every packet between containers; otherwise, an
     /// old connection would stay open after its subnet is reassigned to another network.
     fn to_cluster(&self) -> Vec<Rule> {
         let reset_untracked =
             rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");
         let mut rules = Vec::from_iter(self.resets_untracked.then_some(reset_untracked));
+        if !self.workers.is_empty() {
+            rules.push(rule(&[Is(In, Mesh), InSet(Source, WITHOUT_INGRESS)], Drop, "a worker without the ingress"));
+        }
         rules.extend([
             rule(&[IsNot(Out, AnyJaco)], Drop, "no tunnel: never in clear"),
             rule(&[Is(Out, Mesh), SubnetIn(In, Destination, SCOPE)], Accept, rule::OTHER_NODE),

@@ -27,6 +27,7 @@ fn policy(scopes: u32) -> Policy {
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
         resets_untracked: false,
+        workers: [([10, 16, 0, 2].into(), WorkerAccess { serves_ingress: false, ports: [7800].into() })].into(),
         sandboxes: Default::default(),
         ipv6_ranges: vec![Ipv6Range::DEFAULT.subnet("10.0.0.0/12".parse().unwrap())],
         cluster_ranges: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),

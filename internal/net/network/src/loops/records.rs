@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
+use jaco_proto::v1::address_request::{Change, JoinMesh};
 use jaco_state::{Transaction, View, commit};
 use jaco_task::{LoopBody, TaskContext};
-use jaco_types::{Actor, ClusterMeta, Node, PoolUsage, UserError};
+use jaco_types::{Actor, ClusterMeta, MeshPeer, Node, PoolUsage, UserError};
 
 use crate::addresses::Addresses;
+use crate::allocator::AddressAllocator;
 use crate::error::MeshError;
 use crate::host::Host;
 use crate::mesh::key::{self, PrivateKey};
@@ -40,7 +42,9 @@ impl Pass {
         {
             tracing::warn!("{warning}");
         }
-        if cluster.has_mesh()
+        if let Some(allocator) = self.shared.options.allocator.clone() {
+            self.join_as_worker(&view, &*allocator).await?;
+        } else if cluster.has_mesh()
             && let Some(transaction) = self.mesh_record(&view, cluster)?
         {
             commit(&self.shared.options.store, transaction).await.map_err(|error| error.user_error())?;
@@ -59,10 +63,32 @@ impl Pass {
         Ok(())
     }
 
-    fn mesh_record(&mut self, view: &View, cluster: &ClusterMeta) -> Result<Option<Transaction>, MeshError> {
+    async fn join_as_worker(
+        &mut self,
+        view: &View,
+        allocator: &(dyn AddressAllocator + 'static),
+    ) -> Result<(), UserError> {
+        let (public_key, options) = (self.public_key()?, &self.shared.options);
+        if view
+            .on_node::<MeshPeer>(options.node)
+            .any(|own| (&own.public_key, own.port) == (&public_key, options.mesh_port))
+        {
+            return Ok(());
+        }
+        let change = Change::JoinMesh(JoinMesh { public_key, port: options.mesh_port.into() });
+        let routes = self.shared.local.borrow().host_routes.clone();
+        allocator.request(&*options.store, change, (&routes, &[])).await
+    }
+
+    fn public_key(&mut self) -> Result<String, MeshError> {
         let load = || PrivateKey::load_or_create(&self.shared.key_file()).map(|key| key::encode(&key.public()));
         let public_key = self.public_key.take().map_or_else(load, Ok).map_err(MeshError::Key)?;
         self.public_key = Some(public_key.clone());
+        Ok(public_key)
+    }
+
+    fn mesh_record(&mut self, view: &View, cluster: &ClusterMeta) -> Result<Option<Transaction>, MeshError> {
+        let public_key = self.public_key()?;
         let options = &self.shared.options;
         let routes = self.shared.local.borrow().host_routes.clone();
         Ok(Addresses::new(view, cluster, options.node, &routes).join_mesh(public_key, options.mesh_port, routes)?)
@@ -83,7 +109,7 @@ mod tests {
 
     use ipnet::Ipv4Net;
     use jaco_state::ProposeError;
-    use jaco_types::{MeshPeer, NodeId};
+    use jaco_types::NodeId;
 
     use super::*;
     use crate::loops::testing::{TestNode, failure, failure_of, stopping};

@@ -108,10 +108,11 @@ impl StepRunner {
             return Ok(Arc::clone(&target.spec));
         }
         let desired = &target.desired;
-        self.specs
-            .decrypt(&desired.deployment, desired.revision)
-            .map(|spec| target.adjusted(spec))
-            .map_err(StepError::Denied)
+        let spec = self.specs.decrypt(&desired.deployment, desired.revision).map_err(StepError::Denied)?;
+        if spec.services.get(&desired.service).is_some_and(|service| service.sealed_hash.is_some()) {
+            return Err(StepError::Denied(format!("this worker has not been assigned service {}", desired.service)));
+        }
+        Ok(target.adjusted(spec))
     }
 
     /// Makes an empty command mean no command. Docker falls back to the image's command unless the request sets an

@@ -151,6 +151,10 @@ impl StagingCopy {
         self.helper.read(COPY_MOUNT, Operation::Pack).await
     }
 
+    pub(crate) async fn unpack(&mut self, archive: Chunks<'_>) -> Result<(), UserError> {
+        self.helper.write(COPY_MOUNT, Operation::Restore, archive).await.map(drop)
+    }
+
     /// Caches the copy for the next backup if there is plenty of disk space, and deletes it otherwise. `now` is on the
     /// monotonic clock.
     pub(crate) async fn cache(mut self, files: &Files, now: Duration) -> Result<(), UserError> {

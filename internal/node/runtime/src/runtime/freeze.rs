@@ -124,6 +124,11 @@ impl StagedVolume {
         self.staging.pack().await
     }
 
+    /// Fills a scratch volume from a tar archive.
+    pub async fn unpack(&mut self, archive: Chunks<'_>) -> Result<(), UserError> {
+        self.staging.unpack(archive).await
+    }
+
     /// Caches the copy for the next backup if there is plenty of disk space, and deletes it otherwise.
     pub async fn cache(self) -> Result<(), UserError> {
         self.staging.cache(&self.shared.runner.files, self.shared.clock.monotonic()).await

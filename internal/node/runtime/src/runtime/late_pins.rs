@@ -22,7 +22,9 @@ impl Shared {
         let auth = || self.runner.specs.registry_auth(&service.container.image);
         let pulled = self.pulls.ensure(request(), auth(), &on_progress, on_begin).await?;
         let Some(digest) = pulled else { return Ok(()) };
-        if !self.store.view().is_pinned_by_pull(service) {
+        // A worker must not choose the image that other nodes run.
+        let view = self.store.view();
+        if !view.is_pinned_by_pull(service) || view.worker(self.node).is_some() {
             return Ok(());
         }
         let pin = LatePin { deployment: names.0.clone(), service: names.1.clone(), spec_hash: service.hash(), digest };

@@ -75,6 +75,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::GitSource
         | Kind::GitRun
         | Kind::SsoProvider
+        | Kind::VolumeTransfer
         | Kind::Reboot
         | Kind::Upgrade
         | Kind::Token

@@ -194,7 +194,10 @@ async fn a_copy_with_an_invalid_block_or_log_stream_is_rejected() {
     .unwrap();
     let take = async |stream_dir: &str, bytes: &[u8]| {
         rig.logs("a")
-            .store_copy(v1::CopyLogsRequest { blocks: [(stream_dir.to_owned(), bytes.to_vec())].into() })
+            .store_copy(
+                jaco_types::NodeId(2),
+                v1::CopyLogsRequest { blocks: [(stream_dir.to_owned(), bytes.to_vec())].into() },
+            )
             .await
             .is_ok()
     };
@@ -202,6 +205,7 @@ async fn a_copy_with_an_invalid_block_or_log_stream_is_rejected() {
     assert!(
         !take("shop@web@2", &block[1..]).await
             && !take("shop@web@1", &block).await
+            && !take("shop@web@3", &block).await
             && !take("shop@../web@2", &block).await
     );
 }

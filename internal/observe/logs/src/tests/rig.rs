@@ -102,9 +102,12 @@ impl Network {
     }
 }
 
-impl Peers for Network {
+/// One node's access to the network.
+struct Link(Arc<Network>, NodeId);
+
+impl Peers for Link {
     fn search(&self, node: &Node, request: v1::NodeLogSearch) -> ResponseStream<v1::LogsResponse> {
-        let (logs, mut life) = match self.reach(node) {
+        let (logs, mut life) = match self.0.reach(node) {
             Ok(reached) => reached,
             Err(error) => return stream::iter([Err(error)]).boxed(),
         };
@@ -115,7 +118,7 @@ impl Peers for Network {
     }
 
     fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> ResponseStream<v1::LogsResponse> {
-        let (Peer::Running(logs, _) | Peer::Older(logs)) = self.0.lock().unwrap()[&node.id].clone();
+        let (Peer::Running(logs, _) | Peer::Older(logs)) = self.0.0.lock().unwrap()[&node.id].clone();
         logs.read_engine(&request)
     }
 
@@ -124,7 +127,7 @@ impl Peers for Network {
         node: &'a Node,
         request: v1::CopyLogsRequest,
     ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>> {
-        Box::pin(async move { self.reach(node)?.0.store_copy(request).await })
+        Box::pin(async move { self.0.reach(node)?.0.store_copy(self.1, request).await })
     }
 }
 
@@ -191,7 +194,7 @@ impl Rig {
             store: self.cluster.store.clone(),
             clock: self.cluster.clock.clone(),
             engine: Arc::new(self.hosts[host].engine.clone()),
-            peers: self.network.clone(),
+            peers: Arc::new(Link(self.network.clone(), self.node(host).id)),
             options,
         })
     }

@@ -21,6 +21,7 @@ async fn each_side_knows_the_other_on_each_port() {
         let info = credential.certificate().info().clone();
         let (mut server, mut client) = connected(&acceptor, &rig.client(Some(credential))).await;
         let expected = RemoteIdentity::Node {
+            is_worker: false,
             node_id: NodeId(2),
             public_key: info.public_key,
             incarnation: INCARNATION,

@@ -94,7 +94,8 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     };
     let token = intent::issue_token(&store.view(), token, 1, &Requester::local()).unwrap();
     let hour = Duration::from_secs(3_600);
-    let (join_token, _) = intent::issue_join_token(&store.view(), "cd".repeat(32), hour, 1, "local").unwrap();
+    let (join_token, _) =
+        intent::issue_join_token(&store.view(), "cd".repeat(32), (hour, Default::default()), 1, "local").unwrap();
     for issued in [token, join_token] {
         assert!(matches!(store.propose(issued).await, Err(ProposeError::QuotaExceeded { .. })));
     }

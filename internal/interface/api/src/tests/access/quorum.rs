@@ -76,6 +76,7 @@ fn every_call_that_writes_requires_a_quorum() {
         "Cluster/NodeDrain",
         "Cluster/NodeRemove",
         "Cluster/NodeUncordon",
+        "Cluster/NodeUpdate",
         "Cluster/RotateCa",
         "Cluster/RotateKey",
         "Deploy/Apply",

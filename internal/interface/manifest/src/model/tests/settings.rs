@@ -247,7 +247,7 @@ fn deploy_parses_modes_and_replicas_and_rejects_unsupported_keys() {
         ("deploy: {mode: some}", &["validation_failed"]),
         ("deploy: {labels: {a: b}}", &[]),
         ("deploy: {endpoint_mode: vip}", &["note:deploy.endpoint_mode"]),
-        ("deploy: {placement: {constraints: [node.role == manager]}}", &["note:deploy.placement.role"]),
+        ("deploy: {placement: {constraints: [node.role == master]}}", &["note:deploy.placement.role"]),
         ("deploy: {restart_policy: {condition: any}}", &[]),
         ("deploy: {update_config: {order: start-first}}", &[]),
         ("deploy: {rollback_config: {order: start-first}}", &[]),

@@ -1,0 +1,6 @@
+//! Runs workers against three managers in one process, on simulated time.
+
+mod rig;
+mod secrets;
+mod store;
+mod topics;

@@ -1,0 +1,126 @@
+//! Tests a worker's reads and writes, also while managers fail.
+
+use std::time::Duration;
+
+use jaco_state::{ProposeError, Store, Transaction};
+use jaco_types::{Actor, Node, NodeId, NodeRole, NodeSchedulability, ReplicaDesired, ReplicaObserved, Stored};
+use tokio::time::{Instant, sleep};
+
+use super::rig::{DB, Rig, VAULT, WEB, keys_of, settle};
+
+fn own_write(record: impl Stored) -> Transaction {
+    let mut transaction = Transaction::new(Actor::System);
+    transaction.put(record);
+    transaction
+}
+
+fn unschedulable(id: NodeId) -> Transaction {
+    own_write(NodeSchedulability { id, schedulable: false })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_reads_its_own_write_and_cannot_write_for_another_node() {
+    let rig = Rig::start().await;
+    let web = rig.connect(WEB).await;
+    web.store.propose(unschedulable(WEB)).await.unwrap();
+    assert!(!web.store.view().get::<NodeSchedulability>(&WEB.to_string()).unwrap().schedulable);
+    for forbidden in [unschedulable(DB), own_write(Node { role: NodeRole::Manager, ..rig.node(WEB) })] {
+        let refused = web.store.propose(forbidden).await;
+        assert!(matches!(refused, Err(ProposeError::NotPermitted { .. })), "{refused:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_fails_on_the_leader_fails_on_the_worker() {
+    let rig = Rig::start().await;
+    let (web, key) = (rig.connect(WEB).await, WEB.to_string());
+    let mut checked = unschedulable(WEB);
+    checked.check_unchanged::<NodeSchedulability>(&key, web.store.view().version::<NodeSchedulability>(&key));
+    web.store.propose(checked.clone()).await.unwrap();
+    let stale = web.store.propose(checked).await;
+    assert!(matches!(stale, Err(ProposeError::CheckFailed { .. })), "{stale:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_sent_only_to_the_workers_that_it_concerns() {
+    let rig = Rig::start().await;
+    let (web, db, vault) = (rig.connect(WEB).await, rig.connect(DB).await, rig.connect(VAULT).await);
+    let report = rig.view().on_node::<ReplicaObserved>(WEB).next().unwrap().clone();
+    web.store.propose(own_write(ReplicaObserved { restart_count: 1, ..report })).await.unwrap();
+    settle().await;
+    assert_eq!((db.update_count(), vault.update_count()), (2, 1));
+    assert_eq!(db.link.received.lock().unwrap()[1].records.len(), 1);
+    // A linearizable read still covers the change.
+    assert!(vault.store.view().index() < rig.view().index());
+    assert_eq!(vault.store.linearizable_view().await.unwrap().index(), rig.view().index());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_restarts_with_its_assignment_while_no_manager_is_reachable() {
+    let rig = Rig::start().await;
+    let before = rig.connect(WEB).await.store.view();
+    let web = rig.open(WEB);
+    assert_eq!(keys_of::<ReplicaDesired>(&web.store.view()).len(), 2);
+    assert_eq!(web.store.view().changes_since(&before).len(), 0);
+    assert_eq!(web.store.propose(unschedulable(WEB)).await.unwrap_err(), ProposeError::QuorumLost);
+    // Once it is known to be cut off, a call fails at once.
+    let started = Instant::now();
+    assert_eq!(web.store.linearizable_view().await.err(), Some(ProposeError::QuorumLost));
+    assert_eq!(started.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_assignment_is_replaced_by_the_leaders() {
+    let rig = Rig::start().await;
+    std::fs::write(rig.dir.path().join(WEB.to_string()), "torn").unwrap();
+    assert_eq!(rig.open(WEB).store.view().index(), 0);
+    assert_eq!(rig.connect(WEB).await.store.view().count::<ReplicaDesired>(), 2);
+    assert_eq!(rig.open(WEB).store.view().count::<ReplicaDesired>(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_election_a_worker_learns_what_was_removed_meanwhile() {
+    let mut rig = Rig::start().await;
+    let vault = rig.connect(VAULT).await;
+    rig.cluster.crash(NodeId(1)).await;
+    rig.cluster.until("a new leader", |cluster| cluster.leader().is_some()).await.unwrap();
+    let replica = rig.view().on_node::<ReplicaDesired>(VAULT).next().unwrap().key();
+    rig.write(|all| _ = all.delete::<ReplicaDesired>(replica)).await;
+    assert_eq!(vault.store.view().count::<ReplicaDesired>(), 1);
+    vault.follow(rig.cluster.leader().unwrap());
+    vault.store.propose(unschedulable(VAULT)).await.unwrap();
+    assert_eq!(vault.store.view().count::<ReplicaDesired>(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manager_without_a_quorum_sends_no_assignment() {
+    let rig = Rig::start().await;
+    rig.cluster.network.isolate(NodeId(1), [NodeId(2), NodeId(3)]);
+    sleep(Duration::from_secs(10)).await;
+    let web = rig.open(WEB);
+    web.follow(NodeId(1));
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(web.update_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_worker_receives_nothing_more() {
+    let rig = Rig::start().await;
+    let web = rig.connect(WEB).await;
+    let replica = rig.view().on_node::<ReplicaDesired>(WEB).next().unwrap().clone();
+    rig.write(|all| _ = all.delete::<Node>(WEB.to_string()).put(ReplicaDesired { generation: 2, ..replica })).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(web.update_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_assignment_larger_than_a_message_is_applied_as_a_whole() {
+    let rig = Rig::start().await;
+    for id in 1..=6 {
+        let labels = [("filler".to_owned(), "x".repeat(400_000))].into();
+        rig.write(|all| _ = all.put(Node { labels, ..rig.node(NodeId(id)) })).await;
+    }
+    let web = rig.connect(WEB).await;
+    let has_more = Vec::from_iter(web.link.received.lock().unwrap().iter().map(|update| update.has_more));
+    assert_eq!((has_more, web.store.view().count::<Node>()), (vec![true, false], 5));
+}
