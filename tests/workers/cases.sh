@@ -1,0 +1,130 @@
+# shellcheck shell=bash
+# The cases. host1 to host3 are managers, and host4 and host5 are workers. Each case begins and ends with `shop` running
+# on the workers, and `bank` on host1.
+
+nodes() { jaco cluster status -o json | jq -r "[.nodes | sort_by(.hostname)[] | .$1] | join(\" \")"; }
+are_ready() { prints 'ready ready ready ready ready' nodes status; }
+sql() { inside db "psql --username postgres --quiet --tuples-only --no-align --command \"$1\""; }
+site() { outside curl --silent --show-error --fail --noproxy '*' --max-time 5 --header 'Host: shop.test' "$(address "$1")"; }
+other_worker() { if [ "$1" = host4 ]; then echo host5; else echo host4; fi; }
+containers() { on "$1" docker ps --quiet --filter name=shop- | sort; }
+# from_host HOST ADDRESS PORT: connects as root on the host, outside of any container.
+from_host() { on "$1" curl --silent --show-error --noproxy '*' --max-time 2 "$2:$3"; }
+container_address() { on "$1" docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$2"; }
+
+set_up() {
+    local number role
+    for number in 2 3 4 5; do
+        if ((number < 4)); then role=manager; else role=worker; fi
+        on "host$number" jaco node join --peer "${server:?}" --token "$(jaco -q node issue-join-token --role $role)" >/dev/null
+    done
+    soon are_ready
+    printf planted-web | jaco secret set api >/dev/null
+    printf planted-vault | jaco secret set pin >/dev/null
+    enter bank
+    apply --quiet >/dev/null
+    enter shop
+    apply --quiet >/dev/null
+    soon sql 'create table orders as select 42 as id'
+}
+
+an_application_on_workers_is_updated_without_a_failed_request() {
+    prints 'manager manager manager worker worker' nodes role
+    prints 'host4 host5' replicas web host
+    soon prints hello site host2
+    prints planted-web inside web 'cat /run/secrets/api'
+    says 'accepting connections' inside web 'pg_isready --host db'
+    soon says 'GET /' jaco logs shop/web --tail 5
+    says planted-web jaco run shop/web -- printenv PASSWORD
+
+    (until [ -e stop ]; do site host2 || echo failed; done >responses.txt) &
+    apply --quiet -e ROUND=2 >/dev/null
+    touch stop
+    wait $!
+    prints hello sort --unique responses.txt
+    prints 2 inside web 'printenv ROUND'
+}
+
+a_worker_has_no_secret_and_no_network_of_another_deployment() {
+    local host vault
+    vault=$(container_address host1 bank-vault-0)
+    says ledger.txt from_host host2 "$vault" 8000
+    on host1 grep --recursive --quiet planted-vault /var/lib/jaco
+    for host in host4 host5; do
+        exits 1 '' on $host grep --recursive --devices=skip --files-with-matches --extended-regexp 'planted-vault|bank' /var/lib/jaco /run/jaco
+        on $host test ! -e /var/lib/jaco/raft
+        refuses worker on $host jaco status
+        refuses worker on $host jaco token issue --name mine
+        refuses curl: site $host
+    done
+
+    jaco node ingress host4 on >/dev/null
+    soon prints hello site host4
+    soon says ledger.txt from_host host4 "$vault" 8000
+    # A hostile worker ignores its new assignment and keeps its routes, so the receiver must drop its packets.
+    on host4 nft 'table inet hostile { chain input { type filter hook input priority 0; tcp sport 7001 drop; }; }'
+    jaco node ingress host4 off >/dev/null
+    soon refuses curl: from_host host4 "$vault" 8000
+    says jaco0 on host4 ip route get "$vault"
+    on host4 nft delete table inet hostile
+    soon refuses 404 site host4
+    soon are_ready
+}
+
+a_worker_keeps_its_containers_without_managers_and_follows_a_new_leader() {
+    local before host leader
+    host=$(replicas db host)
+    before=$(containers "$host")
+    leader=$(jaco cluster status -o json | jq -r .leader)
+    server=$(address "$(printf '%s\n' host{1,2,3} | grep -vx "$leader" | head -n 1)"):7000
+    lab kill "$leader"
+    soon jaco scale shop/web=3 --wait >/dev/null
+    jaco scale shop/web=2 --wait >/dev/null
+    says "$(on "$host" docker ps --quiet --filter name=shop-db)" echo "$before"
+    lab boot "$leader"
+    soon are_ready
+
+    # After a power failure, the database starts from the saved assignment.
+    lab isolate "$host"
+    lab kill "$host"
+    lab boot "$host"
+    lab isolate "$host"
+    soon prints 42 on "$host" docker exec shop-db-0 psql --username postgres --tuples-only --no-align --command 'table orders'
+    lab heal
+    soon are_ready
+    soon prints 42 sql 'table orders'
+    apply --quiet >/dev/null
+}
+
+a_database_on_a_worker_is_moved_backed_up_and_restored() {
+    local destination
+    destination=$(other_worker "$(replicas db host)")
+    jaco volume move shop/pgdata "$destination" >/dev/null
+    soon prints "$destination" replicas db host
+    soon prints 42 sql 'table orders'
+
+    on host1 mkdir -p /srv/backups
+    jq -r .recovery_key "${work:?}/cluster.json" >recovery.key
+    jaco backup init /srv/backups --node host1 --recovery-key-file recovery.key >/dev/null
+    jaco backup now >/dev/null
+    sql 'drop table orders'
+    jaco backup restore shop --yes >/dev/null
+    soon prints 42 sql 'table orders'
+}
+
+a_worker_is_promoted_and_demoted_under_its_containers() {
+    local before
+    before=$(containers host5)
+    [ -n "$before" ]
+    jaco node promote host5 >/dev/null
+    soon says bank on host5 jaco status
+    soon prints hello site host5
+    says 'rotate-ca' jaco node demote host5
+    soon on host5 test ! -e /var/lib/jaco/raft
+    soon are_ready
+    soon prints 'manager manager manager worker worker' nodes role
+    refuses worker on host5 jaco status
+    prints "$before" containers host5
+    apply --quiet -e ROUND=3 >/dev/null
+    soon prints 42 sql 'table orders'
+}
