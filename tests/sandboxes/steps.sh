@@ -45,7 +45,7 @@ commands_and_copies() {
     exits 4 sandbox_not_found within "$id" true
     exits 4 'boxes/base, boxes/site' box create basis
     exits 3 'a sandbox template' jaco scale boxes/base 2
-    lacks sandbox_ jaco audit
+    says sandbox_create jaco audit --type sandbox_create -q
 }
 
 a_main_process_has_a_url_and_a_log() {

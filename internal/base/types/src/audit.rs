@@ -1,7 +1,7 @@
 //! Lists the audit event types.
 
 /// All audit event types. Add each new type here, because queries reject unlisted types.
-pub const AUDIT_TYPES: [&str; 110] = [
+pub const AUDIT_TYPES: [&str; 114] = [
     "apply",
     "delete",
     "rollback",

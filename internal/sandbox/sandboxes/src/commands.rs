@@ -111,6 +111,7 @@ impl Sandboxes {
                 request_hash,
                 stopped: None,
             };
+            records::audit(&mut transaction, view, "sandbox_create", &sandbox);
             records::put(&mut transaction, view, sandbox.clone());
             Ok((transaction, sandbox))
         };
@@ -188,6 +189,9 @@ impl Sandboxes {
             let before = records::find(view, requester, id, self.parts.clock.now_ms())?;
             let after = change(view, before)?;
             let mut transaction = Transaction::new(requester.identity.as_str());
+            if after.stopped != before.stopped {
+                records::audit(&mut transaction, view, "sandbox_stop", &after);
+            }
             if after != *before {
                 records::put(&mut transaction, view, after.clone());
             }

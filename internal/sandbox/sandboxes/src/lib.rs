@@ -20,7 +20,7 @@
 //!   never sent to it.
 //! - Everything that the agent sends is size-limited before it is buffered, and is only ever treated as data for the
 //!   caller.
-//! - Nothing is written to the audit log, which sandboxes would quickly fill.
+//! - The audit log records the start and the end of a sandbox, but not its commands, which need no quorum.
 
 mod admission;
 mod agent;

@@ -203,8 +203,22 @@ pub(crate) fn put(transaction: &mut Transaction, view: &View, sandbox: Sandbox) 
     transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key())).put(sandbox);
 }
 
+/// Records an audit event about the sandbox. Its metadata is left out, because it may be large or confidential.
+pub(crate) fn audit(transaction: &mut Transaction, view: &View, event: &'static str, sandbox: &Sandbox) {
+    let node = view.get::<Node>(&sandbox.node.to_string()).map_or("", |node| node.hostname.as_str());
+    let payload = [
+        ("deployment", sandbox.deployment.as_str()),
+        ("template", sandbox.template.as_str()),
+        ("sandbox", sandbox.id.as_str()),
+        ("owner", &sandbox.owner),
+        ("node", node),
+    ];
+    transaction.audit(event, payload);
+}
+
 /// Deletes the record, unless its key has changed since this view.
 pub(crate) fn delete(transaction: &mut Transaction, view: &View, sandbox: &Sandbox) {
+    audit(transaction, view, "sandbox_remove", sandbox);
     transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key()));
     transaction.delete::<Sandbox>(sandbox.key());
 }

@@ -24,12 +24,26 @@ async fn twenty_concurrent_creations_start_only_three_containers() {
     assert!(errors.iter().all(|error| error.details["unit"] == "sandboxes"), "{errors:?}");
     assert_eq!((errors.len(), *rig.machine.starts.lock().unwrap()), (17, 3));
     let users = std::collections::BTreeSet::from_iter(rig.machine.containers().values().map(|one| one.spec.user));
-    assert_eq!((users.len(), rig.store.view().audit().count()), (3, 0));
+    assert_eq!((users.len(), rig.store.view().audit().count()), (3, 3));
 
     rig.create("ben").await.unwrap();
     rig.sandboxes.stop(results.iter().flatten().next().unwrap(), &owner("ann")).await.unwrap();
     rig.create("ann").await.unwrap();
     assert_eq!(rig.create("ann").await.unwrap_err().code, ErrorCode::RequestTooLarge);
+}
+
+#[tokio::test]
+async fn the_audit_log_says_who_created_stopped_and_removed_a_sandbox() {
+    let rig = Rig::new(with_pool(0));
+    let id = rig.create("ann").await.unwrap();
+    for _ in 0..2 {
+        rig.sandboxes.stop(&id, &owner("ann")).await.unwrap();
+    }
+    rig.sandboxes.remove(&id, &Requester::local()).await.unwrap();
+    let view = rig.store.view();
+    let events = Vec::from_iter(view.audit().map(|record| format!("{} by {}", record.event, record.identity)));
+    assert_eq!(events, ["sandbox_create by ann", "sandbox_stop by ann", "sandbox_remove by local"]);
+    assert!(view.audit().all(|record| record.payload["sandbox"] == id && record.payload["owner"] == "ann"));
 }
 
 #[tokio::test]
