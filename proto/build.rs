@@ -60,6 +60,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.RepositoryLogin",
         ".jaco.v1.InitRepositoryRequest",
         ".jaco.v1.BackupTaskRequest.Drill",
+        ".jaco.v1.BackupTaskRequest.RotateRecoveryKey",
         ".jaco.v1.PurgeLogsRequest",
         ".jaco.v1.SandboxTokens",
         ".jaco.v1.SandboxVariables",

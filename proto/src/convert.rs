@@ -60,6 +60,12 @@ impl std::fmt::Debug for v1::SandboxTokens {
     }
 }
 
+impl std::fmt::Debug for v1::backup_task_request::RotateRecoveryKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RotateRecoveryKey").finish_non_exhaustive()
+    }
+}
+
 impl std::fmt::Debug for v1::backup_task_request::Drill {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Drill").finish_non_exhaustive()

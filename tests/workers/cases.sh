@@ -107,9 +107,13 @@ a_database_on_a_worker_is_moved_backed_up_and_restored() {
     jq -r .recovery_key "${work:?}/cluster.json" >recovery.key
     jaco backup init /srv/backups --node host1 --recovery-key-file recovery.key >/dev/null
     jaco backup now >/dev/null
+    says 'Keep the old key' jaco cluster rotate-recovery-key new.key
     sql 'drop table orders'
     jaco backup restore shop --yes >/dev/null
     soon prints 42 sql 'table orders'
+    refuses 'this backup needs key' jaco backup verify --recovery-key-file new.key
+    jaco backup now >/dev/null
+    jaco backup verify --recovery-key-file new.key >/dev/null
 }
 
 a_worker_is_promoted_and_demoted_under_its_containers() {

@@ -6,7 +6,7 @@
 pub mod credentials;
 mod events;
 mod images;
-mod repository;
+pub mod repository;
 pub mod restore;
 mod schedule;
 mod set;

@@ -36,6 +36,11 @@ pub enum Command {
     Upgrade(super::cluster_upgrade::Arguments),
     /// Re-encrypt all secrets with a new data key.
     RotateKey,
+    /// Replace the key that decrypts backups; earlier backups still need the old key.
+    RotateRecoveryKey {
+        /// File for the new key; it is generated unless the file exists.
+        file: std::path::PathBuf,
+    },
     /// Replace the cluster CA after a node's disk, or a copy of it, may have leaked.
     RotateCa(super::rotate_ca::Arguments),
 }
@@ -74,6 +79,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Set(arguments) => super::settings::set(arguments, invocation).await,
         Command::Settings => super::settings::show(invocation).await,
         Command::Upgrade(arguments) => Box::pin(super::cluster_upgrade::run(arguments, invocation)).await,
+        Command::RotateRecoveryKey { file } => super::backup::repository::rotate_recovery_key(file, invocation).await,
         Command::RotateKey => super::rotate_key::run(invocation).await,
         Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,
     }

@@ -115,9 +115,20 @@ back_up_roamers() {
     says 'Backed up roamers: 7 volumes' jaco backup now roamers
 }
 
+# The roamers' only backup is then from before the rotation.
+rotate_the_recovery_key() {
+    mv ../recovery.key ../old.key
+    says 'Keep the old key' jaco cluster rotate-recovery-key ../recovery.key
+    date --utc '+%F %T' >before-the-next-backup
+    sleep 1
+}
+
 restore_the_cluster() {
     # Only the backup has this image now.
     docker image rm jaco.test/web:1
+    local with_old_key=(jaco restore --repository "$repository" --recovery-key-file ../old.key --login-file "$tests/backups/s3.env" --name host4 --dry-run)
+    refuses 'needs recovery key' "${with_old_key[@]}"
+    says 'roamers/state' "${with_old_key[@]}" --at "$(cat before-the-next-backup)"
     says 'roamers/state*vault/data' jaco restore --repository "$repository" "${login[@]}" --name host4 --dry-run
     says 'jaco backup restore --missing' jaco restore --repository "$repository" "${login[@]}" --name host4 --no-systemd-enable --yes
 }

@@ -134,7 +134,11 @@ fn postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster
     lab.host(2).boot()?;
     lab.host(2).start_jacod(&options())?;
     Cluster { lab, init_output: serde_json::Value::Null }.wait_ready(&[1, 2, 3])?;
-    fixture.steps(1, "vault", "the_old_copy_is_kept_and_not_used; back_up_roamers; back_up_again")?;
+    fixture.steps(
+        1,
+        "vault",
+        "the_old_copy_is_kept_and_not_used; back_up_roamers; rotate_the_recovery_key; back_up_again",
+    )?;
 
     (1..=3).try_for_each(|number| lab.host(number).kill())?;
     fixture.steps(4, "vault", "restore_the_cluster")?;

@@ -112,6 +112,10 @@ pub const AUDIT_TYPES: [&str; 114] = [
     "node_demoted",
     "node_ingress_enabled",
     "node_ingress_disabled",
+    "recovery_key_rotated",
+    "sandbox_create",
+    "sandbox_stop",
+    "sandbox_remove",
 ];
 
 /// Looks up an audit event type by name, ignoring case.

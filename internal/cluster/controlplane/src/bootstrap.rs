@@ -137,7 +137,7 @@ impl JoiningMachine {
             ca_certificate: authority.certificate().to_pem(),
             ca_key: authority_key,
             data_key,
-            recovery: RecoveryRecipient { public_key: recovery.to_string() },
+            recovery: RecoveryRecipient::new(recovery),
             operator,
         };
         intent::add_initial_credentials(&mut transaction, credentials, now_ms);

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_identity::{DataKey, DataKeyCopy, EncryptionPublicKey};
-use jaco_state::{Leadership, RequestId, Transaction, View, commit};
+use jaco_state::{Leadership, RequestId, Transaction, View, Write, commit};
 use jaco_task::{LoopSpec, Supervisor};
-use jaco_types::{Actor, Authority, Component, Node, RecoveryRecipient, UserError};
+use jaco_types::{Actor, Authority, Component, Entity, Node, RecoveryRecipient, Stored, UserError};
 use tokio::time::Instant;
 
 use crate::encrypted_records::{oldest_epoch_in_use, reencrypt};
@@ -73,10 +73,46 @@ pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Tran
 /// # Errors
 /// `cluster_uninitialized` if there is no key yet; `internal` if the system random number generator fails.
 pub fn rotate(view: &View, encryption: &Encryption, actor: impl Into<Actor>) -> Result<Transaction, UserError> {
-    let uninitialized = || ClusterError::Uninitialized;
-    let cluster = view.cluster().ok_or_else(uninitialized)?;
-    let current = newest(view).ok_or_else(uninitialized)?;
-    let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(uninitialized)?;
+    rotate_for(view, encryption, view.list().next().ok_or(ClusterError::Uninitialized)?, actor.into())
+}
+
+/// Like [`rotate`], and also replaces the recovery key. One transaction encrypts all data keys for the new one, so any
+/// backup needs exactly one of the two.
+///
+/// # Errors
+/// Those of [`rotate`].
+pub fn rotate_recovery_key(
+    view: &View,
+    encryption: &Encryption,
+    public_key: &EncryptionPublicKey,
+    actor: &str,
+) -> Result<Transaction, UserError> {
+    let (cluster, old) =
+        view.cluster().zip(view.list::<RecoveryRecipient>().next()).ok_or(ClusterError::Uninitialized)?;
+    let previous_ids = old.previous_ids.iter().cloned().chain([old.id()]).collect();
+    let new = RecoveryRecipient { previous_ids, ..RecoveryRecipient::new(public_key) };
+    let (mut transaction, keyring) = (rotate_for(view, encryption, &new, actor.into())?, encryption.keyring(view)?);
+    transaction
+        .writes
+        .retain(|write| !matches!(write, Write::Put(Entity::DataKey(key)) if keyring.get(key.epoch).is_some()));
+    for record in view.list::<DataKeyRecord>() {
+        let missing = || rotation_error(format!("this node has no copy of data key {}", record.epoch));
+        let copy =
+            DataKeyCopy::encrypt(keyring.get(record.epoch).ok_or_else(missing)?, public_key, &cluster.cluster_id);
+        transaction.check_unchanged::<DataKeyRecord>(record.key(), view.version::<DataKeyRecord>(&record.key()));
+        transaction.put(DataKeyRecord { recovery: copy.map_err(rotation_error)?.to_text(), ..record.clone() });
+    }
+    transaction.audit("recovery_key_rotated", [("key_id", new.id()), ("previous_key_id", old.id())]).put(new);
+    Ok(transaction)
+}
+
+fn rotate_for(
+    view: &View,
+    encryption: &Encryption,
+    recovery: &RecoveryRecipient,
+    actor: Actor,
+) -> Result<Transaction, UserError> {
+    let (cluster, current) = view.cluster().zip(newest(view)).ok_or(ClusterError::Uninitialized)?;
     // A node that cannot decrypt the current values cannot re-encrypt them either, so fail before creating another key.
     if encryption.keyring(view)?.get(current.epoch).is_none() {
         return Err(rotation_error(format!("this node has no copy of data key {}", current.epoch)).into());

@@ -60,7 +60,7 @@ pub use jaco_scheduler::{
     unassigned_copy_warning, unmovable_replicas,
 };
 pub use jaco_scheduler::{reboot, replication};
-pub use key_rotation::{DATA_KEY_LOOP, plan_rotation, rotate, rotation_due};
+pub use key_rotation::{DATA_KEY_LOOP, plan_rotation, rotate, rotate_recovery_key, rotation_due};
 pub use known_nodes::{
     KnownNodes, MembershipStatus, is_listed_at_join, membership_status, nodes_for_joiner, nodes_to_query,
     trusts_certificates,

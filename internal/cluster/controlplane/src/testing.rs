@@ -53,7 +53,7 @@ impl Founded {
             ca_certificate: authority.certificate().to_pem(),
             ca_key: authority_key,
             data_key,
-            recovery: RecoveryRecipient { public_key: recovery.public().to_string() },
+            recovery: RecoveryRecipient::new(recovery.public()),
             operator: Some(operator),
         };
         intent::add_initial_credentials(&mut first, founding, NOW_MS);

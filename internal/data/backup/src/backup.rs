@@ -21,7 +21,7 @@ use crate::ownership::Labels;
 use crate::part::SETTLED_TIMEOUT;
 use crate::relay::RelayedPart;
 use crate::restic::{Command, SnapshotMetadata, failure};
-use crate::{Backups, Report, added_bytes, cluster_key, copies, join_errors, restore_test, settings};
+use crate::{Backups, Report, added_bytes, copies, join_errors, recovery_recipient, restore_test, settings};
 
 /// Batch size for volumes that no service uses. Jobs may have left hundreds of them.
 const UNUSED_BATCH_SIZE: usize = 16;
@@ -99,7 +99,7 @@ pub(crate) async fn back_up(
     let mut store_outcome = Outcome { duration: started.elapsed(), ..Outcome::default() };
     store_outcome.errors.extend(omitted.into_iter().map(|text| UserError::from(BackupError::ItemOmitted(text))));
 
-    let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
+    let tags = Tags::new(&recovery_recipient(view), format!("{:016x}", rand::random::<u64>()));
     let is_writable = SetOnce::new();
     let mut run = BackupRun { backups, view, labels, tags, report, next_part: 0, is_writable: &is_writable };
     let mut outcomes = BTreeMap::new();

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DeploymentName, SavedVolume, ServiceName, UserError};
+use jaco_types::{DeploymentName, RecoveryRecipient, SavedVolume, ServiceName, UserError};
 use serde::Deserialize;
 
 use crate::error::BackupError;
@@ -68,6 +68,8 @@ pub struct Backup {
     pub snapshot: String,
     /// The run ID.
     pub(crate) run: String,
+    /// The ID of the recovery key that decrypts its cluster state.
+    pub(crate) key_id: String,
     /// When the cluster state was copied, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
     /// Whether the backup contains every image.
@@ -108,21 +110,23 @@ impl SavedDeployment {
 /// Builds the snapshot tags of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Tags {
-    /// See [`cluster_key`].
+    /// The ID of the cluster's first recovery key, because a full cluster restore has nothing but a key to identify the
+    /// cluster by.
     pub(crate) cluster: String,
+    /// The ID of its current recovery key, if that is another one.
+    pub(crate) key: Option<String>,
     pub(crate) run: String,
 }
 
-/// Returns the cluster's identifier in tags. It derives from the public half of the recovery key, because a full
-/// cluster restore has nothing else to identify the cluster by.
-pub(crate) fn cluster_key(public_key: &str) -> String {
-    public_key.chars().take(16).collect()
-}
-
 impl Tags {
+    pub(crate) fn new(recovery: &RecoveryRecipient, run: String) -> Tags {
+        let first = recovery.previous_ids.first();
+        Tags { cluster: first.cloned().unwrap_or_else(|| recovery.id()), key: first.map(|_| recovery.id()), run }
+    }
+
     fn with(&self, extra: impl IntoIterator<Item = String>) -> Vec<String> {
         let common = [FORMAT.to_owned(), format!("jaco-cluster={}", self.cluster), format!("jaco-backup={}", self.run)];
-        common.into_iter().chain(extra).collect()
+        common.into_iter().chain(self.key.iter().map(|id| format!("jaco-key={id}"))).chain(extra).collect()
     }
 
     pub(crate) fn for_part(
@@ -206,10 +210,13 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
 }
 
 impl Catalog {
-    /// `listing` is the output of `restic snapshots --json`.
-    pub(crate) fn read(listing: ResticOutput, cluster: &str) -> Result<Catalog, UserError> {
+    /// `listing` is the output of `restic snapshots --json`. `key_id` is that of any recovery key that the cluster
+    /// has made a backup with, or of its first one.
+    pub(crate) fn read(listing: ResticOutput, key_id: &str) -> Result<Catalog, UserError> {
         let all: Option<Vec<Snapshot>> =
             serde_json::from_slice(&listing.output).map_err(BackupError::UnreadableList)?;
+        let with_key = all.iter().flatten().find(|snapshot| snapshot.value("key") == Some(key_id));
+        let cluster = with_key.and_then(|snapshot| snapshot.value("cluster")).unwrap_or(key_id);
         let is_of_cluster = |snapshot: &&Snapshot| {
             snapshot.tags.iter().any(|tag| tag == FORMAT) && snapshot.value("cluster") == Some(cluster)
         };
@@ -288,6 +295,7 @@ fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str),
     let deployments = store.values("has").filter_map(&mut read_deployment).collect();
     Some(Backup {
         run: run.to_owned(),
+        key_id: store.value("key").or_else(|| store.value("cluster"))?.to_owned(),
         snapshot: store.id.clone(),
         taken_at_ms: store.time_ms()?,
         is_complete,
@@ -333,18 +341,31 @@ mod tests {
 
     #[test]
     fn tag_format_is_stable() {
-        let (tags, shop) = (Tags { cluster: "c1".into(), run: "r1".into() }, deployment_name("shop"));
+        let (tags, shop) = (Tags { cluster: "c1".into(), key: None, run: "r1".into() }, deployment_name("shop"));
         assert_eq!(tags.for_part(0, &shop, 4, &[volume()]), PART);
         assert_eq!(tags.for_cluster_state(true, [(&shop, true, &[0][..])].into_iter()), STORE);
         let saved = SavedDeployment { is_complete: true, revision: 4, volumes: vec![("s0".into(), volume())] };
         let backup = Backup {
             run: "r1".into(),
+            key_id: "c1".into(),
             snapshot: "s1".into(),
             taken_at_ms: 60_000,
             is_complete: true,
             deployments: [(shop, saved)].into(),
         };
         assert_eq!(read(&[&PART, &STORE], "c1"), Catalog { backups: vec![backup], ..Catalog::default() });
+    }
+
+    #[test]
+    fn any_recovery_key_of_a_cluster_finds_all_its_backups() {
+        let rotated = RecoveryRecipient { public_key: "k3".into(), previous_ids: vec!["c1".into(), "k2".into()] };
+        let newer = Tags::new(&rotated, "r2".into()).for_cluster_state(true, [].into_iter());
+        assert_eq!(newer, ["jaco-format=1", "jaco-cluster=c1", "jaco-backup=r2", "jaco-key=k3", "jaco-store=whole"]);
+        let newer = Vec::from_iter(newer.iter().map(String::as_str));
+        for key_id in ["c1", "k3"] {
+            let needed = read(&[&newer, &PART, &STORE], key_id).backups.into_iter().map(|backup| backup.key_id);
+            assert_eq!(Vec::from_iter(needed), ["k3", "c1"]);
+        }
     }
 
     #[test]

@@ -55,7 +55,14 @@ pub(crate) async fn init(
     let may_create = !is_recorded || request.anew;
     let Opened { key_hint, is_new } = open_or_create(backups, &access, &key, may_create).await?;
     access.secrets.key_hint = key_hint;
-    let plan = |view: &View| record(backups, view, &access, host.clone(), is_new || !is_recorded, actor).map(Some);
+    let plan = |view: &View| {
+        // The key may have been rotated meanwhile, and its successor would not open this repository.
+        check_recovery_key(view, &request.recovery_key)?;
+        let mut transaction = record(backups, view, &access, host.clone(), is_new || !is_recorded, actor)?;
+        let key = crate::recovery_recipient(view).key();
+        transaction.check_unchanged::<RecoveryRecipient>(&key, view.version::<RecoveryRecipient>(&key));
+        Ok::<_, UserError>(Some(transaction))
+    };
     update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
 
     if !is_new {

@@ -20,6 +20,7 @@ mod lockstep;
 mod lost_cluster;
 mod ownership;
 mod part;
+mod recovery_key;
 mod relay;
 mod restic;
 mod restore;
@@ -284,7 +285,8 @@ impl Backups {
     }
 
     async fn catalog(&self, view: &View, access: &Access) -> Result<Catalog, UserError> {
-        Catalog::read(self.parts().restic.run(access, &Command::Snapshots, &|_| {}).await?, &cluster_key(view))
+        let first_key_id = catalog::Tags::new(&recovery_recipient(view), String::new()).cluster;
+        Catalog::read(self.parts().restic.run(access, &Command::Snapshots, &|_| {}).await?, &first_key_id)
     }
 
     /// Empties the work directory for the task that holds the lock, including files left by a crashed daemon.
@@ -297,8 +299,8 @@ impl Backups {
     }
 }
 
-fn cluster_key(view: &View) -> String {
-    view.list::<RecoveryRecipient>().map(|recipient| catalog::cluster_key(&recipient.public_key)).collect()
+fn recovery_recipient(view: &View) -> RecoveryRecipient {
+    view.list().next().cloned().unwrap_or_else(|| RecoveryRecipient::new(""))
 }
 
 fn event(event: Event) -> v1::BackupEvent {

@@ -11,7 +11,7 @@ use jaco_state::View;
 use jaco_types::{SavedVolume, UserError};
 
 use crate::address::{Address, Secrets};
-use crate::catalog::{Backup, Catalog, cluster_key};
+use crate::catalog::{Backup, Catalog};
 use crate::error::BackupError;
 use crate::launch::InProcess;
 use crate::restic::{Access, CLUSTER_PATH, Command, Restic, ResticBinary, ResticOutput};
@@ -23,6 +23,7 @@ pub struct LostCluster {
     /// The settings with which the restored cluster will access the repository.
     pub repository: SourceRepository,
     catalog: Catalog,
+    key_id: String,
 }
 
 async fn restic(access: &Access, command: &Command) -> Result<ResticOutput, UserError> {
@@ -42,8 +43,8 @@ impl LostCluster {
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
         // Probe first: `Open` times out on an unresponsive server much sooner than the listing would.
         restic(&access, &Command::Open).await?;
-        let catalog =
-            Catalog::read(restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
+        let key_id = jaco_types::RecoveryRecipient::new(key.public()).id();
+        let catalog = Catalog::read(restic(&access, &Command::Snapshots).await?, &key_id)?;
         let saved = catalog.backups.iter().flat_map(|backup| backup.deployments.values());
         let repository = SourceRepository {
             address: access.address.to_string(),
@@ -51,19 +52,25 @@ impl LostCluster {
             secrets: cluster_secrets,
             volumes: saved.flat_map(|saved| &saved.volumes).map(|(_, saved)| saved.volume.clone()).collect(),
         };
-        Ok(LostCluster { access, repository, catalog })
+        Ok(LostCluster { access, repository, catalog, key_id })
     }
 
     /// Returns the newest backup that had finished by `at_ms`.
     ///
-    /// Errors: `backup_not_found`.
+    /// Errors: `backup_not_found`; `validation_failed` if it needs another recovery key.
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
         let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
         let not_found = || match self.catalog.backups.last() {
             Some(oldest) => BackupError::BeforeOldestBackup { oldest: time_text(oldest.ended_at_ms()) },
             None => BackupError::NoBackupsOfCluster { repository: self.access.name() },
         };
-        found.ok_or_else(|| self.catalog.add_warning(not_found().into()))
+        let found = found.ok_or_else(|| self.catalog.add_warning(not_found().into()))?;
+        // An older backup that this key decrypts would silently lose the newer data.
+        if found.key_id != self.key_id {
+            let (time, needed, given) = (time_text(found.ended_at_ms()), found.key_id.clone(), self.key_id.clone());
+            return Err(BackupError::NeedsOtherKey { time, needed, given }.into());
+        }
+        Ok(found)
     }
 
     /// Returns a warning if the repository may contain backups that could not be listed.

@@ -169,6 +169,7 @@ mod tests {
                 SavedVolume { volume: volume.into(), source: volume.into(), host, writers, bytes: 1, saved_at_ms };
             let saved = SavedDeployment { is_complete: true, revision: 1, volumes: vec![(volume.to_owned(), saved)] };
             Backup {
+                key_id: String::new(),
                 snapshot: format!("store with {volume}"),
                 run: volume.into(),
                 taken_at_ms: saved_at_ms,

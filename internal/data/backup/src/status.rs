@@ -166,13 +166,15 @@ pub(crate) fn list_rows(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBa
                 revision: saved.revision,
                 snapshots: saved.snapshots().into_iter().cloned().collect(),
                 volumes: saved.volumes.iter().map(volume).collect(),
+                recovery_key_id: String::new(),
             });
         }
         if deployment.is_empty() {
             let taken_at_ms = backup.taken_at_ms;
             let is_whole = backup.is_complete;
             let snapshots = vec![backup.snapshot.clone()];
-            rows.push(v1::ListedBackup { taken_at_ms, is_whole, snapshots, ..Default::default() });
+            let recovery_key_id = backup.key_id.clone();
+            rows.push(v1::ListedBackup { taken_at_ms, is_whole, snapshots, recovery_key_id, ..Default::default() });
         }
     }
     rows.sort_by_key(|row| std::cmp::Reverse(row.taken_at_ms));

@@ -57,6 +57,11 @@ pub(crate) async fn run_for_operator(
     request: v1::BackupTaskRequest,
     output: &Output<v1::BackupEvent>,
 ) -> Result<v1::BackupEvent, UserError> {
+    if let Some(backup_task_request::Task::RotateRecoveryKey(rotation)) = &request.task {
+        return output
+            .until_disconnected(crate::recovery_key::rotate(backups, &rotation.new_key, &request.identity))
+            .await;
+    }
     let is_backup = matches!(request.task, Some(backup_task_request::Task::Backup(_)));
     let mut view = backups.current_view().await?;
     if is_backup && settings::settings(&view)?.is_paused {
@@ -109,7 +114,7 @@ fn requested_task(
             Ok(Task::Backup { deployments, labels })
         }
         Some(Wanted::Prune(_)) => Ok(Task::Prune),
-        None => Err(TaskError::Unknown.into()),
+        Some(Wanted::RotateRecoveryKey(_)) | None => Err(TaskError::Unknown.into()),
     }
 }
 

@@ -6,6 +6,7 @@ mod diverged;
 mod labels;
 mod lost_cluster;
 mod process;
+mod recovery_key;
 mod repository;
 mod restores;
 mod rig;

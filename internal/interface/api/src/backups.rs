@@ -24,6 +24,18 @@ fn hold_permits(events: Responses<v1::BackupEvent>, permits: Permits) -> Events 
     events.map_err(map_error).boxed()
 }
 
+fn check_privileged(caller: &Identity, action: &str) -> Result<(), UserError> {
+    if caller.requester().permissions.allows_privileged {
+        return Ok(());
+    }
+    let text = format!(
+        "{} is not allowed to {action} the data of every deployment; run this command as root on a node, or use an admin \
+         token issued with `--allow-privileged`",
+        caller.name
+    );
+    Err(UserError::new(ErrorCode::PrivilegeDenied, text))
+}
+
 #[tonic::async_trait]
 impl backups_server::Backups for Api {
     type InitStream = Events;
@@ -34,15 +46,7 @@ impl backups_server::Backups for Api {
     async fn init(&self, request: Request<v1::InitRepositoryRequest>) -> RpcResult<Events> {
         let caller = operator(&request)?;
         respond(async {
-            if !caller.requester().permissions.allows_privileged {
-                let text = format!(
-                    "{} is not allowed to set up a backup repository, which receives the data of every \
-                     deployment; run this command as root on a node, or use an admin token issued with \
-                     `--allow-privileged`",
-                    caller.name
-                );
-                return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
-            }
+            check_privileged(&caller, "set up a backup repository, which receives")?;
             let permits = self.take_permits(&caller)?;
             Ok(hold_permits(self.parts().backups()?.init(request.into_inner(), caller.name.to_string()), permits))
         })
@@ -76,6 +80,9 @@ impl backups_server::Backups for Api {
         let caller = operator(&request)?;
         respond(async {
             let request = v1::BackupTaskRequest { identity: caller.name.to_string(), ..request.into_inner() };
+            if let Some(v1::backup_task_request::Task::RotateRecoveryKey(_)) = request.task {
+                check_privileged(&caller, "rotate the recovery key, which decrypts")?;
+            }
             let permits = self.take_permits(&caller)?;
             Ok(hold_permits(self.parts().backups()?.run(request).await?, permits))
         })

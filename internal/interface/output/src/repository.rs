@@ -57,6 +57,8 @@ pub struct ListedBackup {
     whole: bool,
     snapshots: Vec<String>,
     volumes: Vec<ListedVolume>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recovery_key_id: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -78,6 +80,7 @@ impl From<v1::ListedBackup> for ListedBackup {
             whole: wire.is_whole,
             snapshots: wire.snapshots,
             volumes: wire.volumes.into_iter().map(volume).collect(),
+            recovery_key_id: (!wire.recovery_key_id.is_empty()).then_some(wire.recovery_key_id),
         }
     }
 }

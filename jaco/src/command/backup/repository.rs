@@ -1,11 +1,11 @@
-//! Implements the commands that run an operation on the backup repository: `backup init`, `now`, `list`, `prune`, and
-//! `verify` without a path.
+//! Implements the commands that run an operation on the backup repository: `backup init`, `now`, `list`, `prune`,
+//! `verify` without a path, and `cluster rotate-recovery-key`.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use jaco_proto::v1::backup_event::Event;
-use jaco_proto::v1::backup_task_request::{Backup, Drill, Prune, Task};
+use jaco_proto::v1::backup_task_request::{Backup, Drill, Prune, RotateRecoveryKey, Task};
 use jaco_proto::v1::{BackupTaskRequest, InitRepositoryRequest, ListBackupsRequest};
 
 use super::credentials::Login;
@@ -63,6 +63,14 @@ pub(super) async fn verify(recovery_key_file: Option<&Path>, invocation: &Invoca
 
 pub(super) async fn prune(invocation: &Invocation<'_>) -> Result<(), Failure> {
     run(Task::Prune(Prune {}), "prune", invocation).await
+}
+
+/// The key is saved before the cluster uses it, so that an interruption cannot lose it.
+pub async fn rotate_recovery_key(file: &Path, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    if !file.exists() && file != "-" {
+        crate::private_file::write(file, format!("{}\n", jaco_client::secrets::new_recovery_key()?.reveal().as_str()))?;
+    }
+    run(Task::RotateRecoveryKey(RotateRecoveryKey { new_key: read_file(file)? }), "rotate", invocation).await
 }
 
 async fn run(task: Task, name: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {

@@ -146,4 +146,19 @@ impl DataKey {
 pub struct RecoveryRecipient {
     /// X25519 public key, lower-case hex.
     pub public_key: String,
+    /// The [IDs](Self::id) of the keys that it has replaced, oldest first. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub previous_ids: Vec<String>,
+}
+
+impl RecoveryRecipient {
+    /// Creates the record of a cluster's first recovery key.
+    pub fn new(public_key: impl std::fmt::Display) -> Self {
+        RecoveryRecipient { public_key: public_key.to_string(), previous_ids: Vec::new() }
+    }
+
+    /// Returns the ID by which backups and messages name the key. It is a stored format, and no secret.
+    pub fn id(&self) -> String {
+        self.public_key.chars().take(16).collect()
+    }
 }

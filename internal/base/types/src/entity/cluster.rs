@@ -117,6 +117,8 @@ impl ClusterMeta {
     pub const DELIVERY_LEVEL: u32 = 8;
     /// First feature level with workers. A lower-level node would treat a worker as a manager.
     pub const WORKERS_LEVEL: u32 = 8;
+    /// The level from which the recovery key can be rotated.
+    pub const RECOVERY_ROTATION_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::WORKERS_LEVEL`].
     pub fn has_workers(&self) -> bool {

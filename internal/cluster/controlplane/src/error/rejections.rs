@@ -168,10 +168,10 @@ pub(crate) enum RestoreError {
     #[error("the state contains no cluster")]
     NoCluster,
     #[error(
-        "wrong recovery key for cluster {name:?}; use the key that `jaco cluster init` printed for it; nothing was \
-         changed on disk"
+        "wrong recovery key for cluster {name:?}: this backup needs key {needed}, not {given}; use the key that the \
+         cluster had when the backup was made; nothing was changed on disk"
     )]
-    WrongRecoveryKey { name: String, cluster_id: String },
+    WrongRecoveryKey { name: String, cluster_id: String, needed: String, given: String },
     #[error("{chunk_name}: {reason}")]
     UnreadableFile { chunk_name: String, reason: String },
     #[error("according to its own cluster state, this node is not a cluster member")]

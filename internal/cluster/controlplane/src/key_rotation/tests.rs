@@ -149,3 +149,30 @@ async fn only_the_leader_rotates_a_key_that_a_removed_node_has() {
     enrollment.advance_key_rotation().await.unwrap();
     assert_eq!(store.view().index(), index, "an idle cluster writes nothing");
 }
+
+#[test]
+fn at_every_step_of_a_recovery_key_rotation_exactly_one_key_decrypts_the_state() {
+    let mut founded = crate::testing::Founded::new(1, "a");
+    let new = jaco_identity::RecoveryKey::generate().unwrap();
+    // A data key rotation is still in progress, and another one was planned before the change.
+    founded.commit(rotate(&founded.view(), &founded.encryption(), "ops").unwrap());
+    let stale = rotate(&founded.view(), &founded.encryption(), "ops").unwrap();
+    let decrypts = |founded: &crate::testing::Founded| {
+        let view = founded.view();
+        [&founded.recovery, &new].map(|key| {
+            let keyring = crate::restore::decrypt_data_keys(&view, key).ok()?;
+            Some(view.list::<DataKeyRecord>().all(|record| keyring.get(record.epoch).is_some()))
+        })
+    };
+    assert_eq!(decrypts(&founded), [Some(true), None]);
+    let mut step = Some(rotate_recovery_key(&founded.view(), &founded.encryption(), &new.public(), "ops").unwrap());
+    while let Some(transaction) = step {
+        founded.commit(transaction);
+        assert_eq!(decrypts(&founded), [None, Some(true)]);
+        step = plan_rotation(&founded.view(), &founded.encryption()).unwrap();
+    }
+    assert_eq!(Vec::from_iter(founded.view().list::<DataKeyRecord>().map(|key| key.epoch)), [3]);
+    let meta = jaco_state::EntryMeta { index: founded.view().index() + 1, term: 3, time_ms: crate::testing::NOW_MS };
+    let outcome = founded.machine.apply(meta, &jaco_state::Command::new(stale).unwrap());
+    assert!(!matches!(outcome, jaco_state::Outcome::Committed { .. }), "{outcome:?}");
+}

@@ -147,6 +147,8 @@ pub fn decrypt_data_keys(view: &View, recovery: &RecoveryKey) -> Result<Keyring,
         return Err(RestoreError::WrongRecoveryKey {
             name: cluster.name.clone(),
             cluster_id: cluster.cluster_id.clone(),
+            needed: expected.id(),
+            given: RecoveryRecipient::new(recovery.public()).id(),
         }
         .into());
     }

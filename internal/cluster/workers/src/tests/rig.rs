@@ -171,7 +171,7 @@ impl Rig {
             first_data_key(&meta, &ca, first, &self.keys[&first].public(), &recovery.public()).unwrap();
         self.write(|all| {
             all.put(meta).put(data_key).put(Authority::only(ca.certificate().to_pem(), ca_key));
-            all.put(RecoveryRecipient { public_key: recovery.public().to_string() });
+            all.put(RecoveryRecipient::new(recovery.public()));
             for (id, key) in &self.keys {
                 let mut ready = ready_node(id.0, &format!("n{id}", id = id.0));
                 ready.node.seal_key = key.public().to_string();

@@ -58,8 +58,14 @@ pub(crate) enum InitError {
     /// Contains the parse error.
     #[error("{0}")]
     MalformedKey(String),
-    #[error("this is not the cluster's recovery key; use the key that `jaco cluster init` printed")]
+    #[error("this is not the cluster's recovery key; use the one from `jaco cluster init` or the last rotation")]
     WrongKey,
+    #[error("a node runs a version that cannot rotate the recovery key; upgrade all nodes first")]
+    RotationUnsupported,
+    #[error("the cluster has had recovery key {0} before; name a file that does not exist, to generate a new key")]
+    ReusedKey(String),
+    #[error("the repository has too many passwords; remove old ones with `restic key remove`, or use a new repository")]
+    TooManyPasswords,
     #[error("a directory repository is local to one node; specify the node with --node")]
     NodeNeeded,
     #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
@@ -74,12 +80,12 @@ impl From<InitError> for UserError {
     fn from(error: InitError) -> Self {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
-            InitError::OlderNode => coded(ErrorCode::VersionIncompatible),
-            InitError::MalformedKey(_) | InitError::WrongKey => {
+            InitError::OlderNode | InitError::RotationUnsupported => coded(ErrorCode::VersionIncompatible),
+            InitError::MalformedKey(_) | InitError::WrongKey | InitError::ReusedKey(_) => {
                 coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file")
             }
             InitError::NodeNeeded | InitError::NodeNotNeeded | InitError::OnWorker(_) => coded(ErrorCode::Usage),
-            InitError::BackupRunning => coded(ErrorCode::Conflict),
+            InitError::BackupRunning | InitError::TooManyPasswords => coded(ErrorCode::Conflict),
         }
     }
 }

@@ -52,8 +52,15 @@ pub(crate) enum BackupError {
     VolumeMissing { name: String, host: String },
     #[error("the repository contains no backups yet; create one with `jaco backup now`")]
     NoBackups,
-    #[error("repository {repository} contains no backup of the cluster that has this recovery key")]
+    #[error(
+        "repository {repository} contains no backup of the cluster that has this recovery key; if the key was rotated \
+         after the last backup, use the previous one"
+    )]
     NoBackupsOfCluster { repository: String },
+    #[error(
+        "the backup of {time} needs recovery key {needed}, not {given}; use that key, or choose a backup with --at"
+    )]
+    NeedsOtherKey { time: String, needed: String, given: String },
     #[error("the oldest backup is from {oldest}; choose a later time")]
     BeforeOldestBackup { oldest: String },
     #[error("the newest backup of {name}, from {time}, is missing a volume; see `jaco backup status` for the reason")]
@@ -78,6 +85,7 @@ impl From<BackupError> for UserError {
             BackupError::ItemOmitted(_) => coded(ErrorCode::CopyFailed),
             BackupError::IncompleteList { .. } => coded(ErrorCode::RepositoryUnavailable).with("reason", "incomplete"),
             BackupError::VolumeMissing { .. } => coded(ErrorCode::DataMissing),
+            BackupError::NeedsOtherKey { .. } => coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file"),
             BackupError::NoBackups
             | BackupError::NoBackupsOfCluster { .. }
             | BackupError::BeforeOldestBackup { .. } => coded(ErrorCode::BackupNotFound),

@@ -138,7 +138,7 @@ impl Rig {
         let authority = Authority::generate(&meta.cluster_id, NEW_YEAR_2027).unwrap();
         let data_key = first_data_key(&meta, &authority, node("a"), &secret.public(), &key.public()).unwrap().0;
         let fill = |transaction: &mut jaco_state::Transaction| {
-            transaction.put(meta).put(data_key).put(RecoveryRecipient { public_key: key.public().to_string() });
+            transaction.put(meta).put(data_key).put(RecoveryRecipient::new(key.public()));
             deployed(shop()).put_into(transaction);
             for (name, host) in [("db", "b"), ("files", "c")] {
                 let writers =

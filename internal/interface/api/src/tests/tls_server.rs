@@ -94,7 +94,7 @@ impl TlsServer {
                     .put(ClusterMeta { feature_level: FEATURE_LEVEL, ..meta.clone() })
                     .put(data_key)
                     .put(jaco_types::Authority::only(authority.certificate().to_pem(), key))
-                    .put(RecoveryRecipient { public_key: recovery.to_string() });
+                    .put(RecoveryRecipient::new(recovery));
             })
             .unwrap();
         let acceptor = Acceptor::api(ServerOptions {

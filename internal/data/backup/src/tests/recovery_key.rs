@@ -1,0 +1,51 @@
+//! Tests the rotation of the recovery key with a repository.
+
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::backup_task_request::{RotateRecoveryKey, Task};
+use jaco_testkit::cluster_meta;
+use jaco_types::{ClusterMeta, ErrorCode};
+
+use super::restores::backed_up;
+use super::rig::{DB, Rig, wait_for_result};
+use crate::{Command, recovery_recipient};
+
+async fn rotate(rig: &Rig, key: &RecoveryKey) -> Result<(), ErrorCode> {
+    let task = Task::RotateRecoveryKey(RotateRecoveryKey { new_key: key.reveal().to_string() });
+    wait_for_result(rig.start(task)).await.1.map(drop).map_err(|error| error.code)
+}
+
+fn raise_level(rig: &Rig) {
+    let meta = ClusterMeta { feature_level: ClusterMeta::RECOVERY_ROTATION_LEVEL, ..cluster_meta() };
+    rig.cluster.write(|transaction| _ = transaction.put(meta)).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn volumes_of_earlier_backups_are_restored_after_a_rotation_and_no_key_is_used_twice() {
+    let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
+    assert_eq!(rotate(&rig, &new).await, Err(ErrorCode::VersionIncompatible));
+    raise_level(&rig);
+    rotate(&rig, &new).await.unwrap();
+    assert_eq!(rotate(&rig, &rig.key).await, Err(ErrorCode::ValidationFailed));
+    assert_eq!(rig.init(|_| {}).await.unwrap_err().code, ErrorCode::ValidationFailed);
+    let saved = rig.saved(DB);
+    rig.restore(|request| request.name = "shop".into()).await.1.unwrap();
+    assert_eq!(rig.content("b", DB), saved);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_the_repository_rejects_is_not_used_and_a_retry_finishes_the_rotation() {
+    let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
+    raise_level(&rig);
+    rig.repository().fault = Some(|_, command| matches!(command, Command::AddKey(_)));
+    assert_eq!(rotate(&rig, &new).await, Err(ErrorCode::RepositoryUnavailable));
+    assert_eq!(recovery_recipient(&rig.view()).public_key, rig.key.public().to_string());
+    rig.repository().fault = None;
+    for _ in 0..2 {
+        rotate(&rig, &new).await.unwrap();
+        assert_eq!(recovery_recipient(&rig.view()).previous_ids.len(), 1);
+    }
+    for key in [&rig.key, &new] {
+        let passwords = &rig.repository().passwords;
+        assert!(passwords.contains(key.reveal().as_str()) && passwords.contains(key.repository_password().as_str()));
+    }
+}
