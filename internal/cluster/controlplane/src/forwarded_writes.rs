@@ -79,6 +79,8 @@ fn actor_is_node(command: &Command) -> bool {
 
 /// Authorizes a command from the node `sender`. `view` includes every change that this leader has acknowledged.
 fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), WriteRejection> {
+    // An outdated command is still appended to the log.
+    view.worker(sender).map_or(Ok(()), |worker| worker_records::check_command(worker, command))?;
     if is_outdated(view, command) {
         return Ok(());
     }
@@ -90,7 +92,6 @@ fn authorize(view: &View, sender: NodeId, command: &Command) -> Result<(), Write
         return Err(WriteRejection::RemovedNode(sender));
     }
     if let Some(worker) = view.worker(sender) {
-        worker_records::check_command(worker, command)?;
         let is_permitted = |change: &&Change<'_>| {
             is_own(view, sender, change, &changes) && worker_records::is_permitted(view, worker, change, &changes)
         };

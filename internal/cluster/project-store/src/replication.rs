@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_task::KeyedLock;
 use jaco_types::{BlobId, Deployment, DeploymentRevision, Node, NodeId, NodeStatus, UserError};
@@ -224,6 +224,29 @@ impl Blobs {
                 Some((_, Ok(()))) => copies += 1,
                 Some((node, Err(error))) => errors.push((node.hostname.clone(), error)),
                 None => return Err(BlobError::TooFewCopies { needed, errors }.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns once a manager other than `leaving` has the blobs of the active revisions, unless there is no other.
+    pub async fn hand_over(&self, leaving: NodeId) -> Result<(), UserError> {
+        let view = self.store.view();
+        let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+        let successors = Vec::from_iter(view.managers().filter(|node| node.id != leaving && !node.is_demoting));
+        for blobs in specs.map(|spec| Vec::from_iter(spec.blobs().into_iter().cloned())).filter(|own| !own.is_empty()) {
+            let fetch = async |node: &Node| match node.id == self.node {
+                true => self.fetch(&blobs, Some(leaving)).await,
+                false => self.peers.fetch(node, &blobs).await,
+            };
+            let mut requests: FuturesUnordered<_> =
+                successors.iter().map(|node| fetch(node).map(|result| (node.hostname.clone(), result))).collect();
+            let mut errors = Vec::new();
+            while let Some((hostname, Err(error))) = requests.next().await {
+                errors.push((hostname, error));
+            }
+            if !errors.is_empty() && errors.len() == successors.len() {
+                return Err(BlobError::TooFewCopies { needed: 2, errors }.into());
             }
         }
         Ok(())

@@ -114,8 +114,8 @@ pub fn dns_addresses(view: &View) -> BTreeMap<IpAddr, NodeId> {
 fn public_addresses(view: &View, node: &Node) -> Vec<IpAddr> {
     let is_own = |address: &IpAddr| view.get::<FloatingIp>(&address.to_string()).is_none();
     // The list may also contain the address of a tunnel, or of a load balancer in front of several nodes.
-    let is_shared =
-        |name: &PublicName| view.list::<Node>().any(|other| other.id != node.id && other.public_names.contains(name));
+    let others = || view.list::<Node>().filter(|other| other.id != node.id && other.serves_ingress());
+    let is_shared = |name: &PublicName| others().any(|other| other.public_names.contains(name));
     let named = node.public_names.iter().filter(|name| !is_shared(name)).filter_map(|name| name.as_str().parse().ok());
     let named = Vec::from_iter(named.filter(|address| is_public_address(*address) && is_own(address)));
     if !named.is_empty() {

@@ -55,7 +55,9 @@ impl View {
             let revisions = replica.outgoing_revision.into_iter().chain([replica.revision]);
             revisions.filter_map(|revision| self.service_of(&replica.deployment, revision, &replica.service))
         });
-        let writers = self.on_node::<VolumeCopy>(node.id).flat_map(|copy| &copy.writers);
+        // The node itself records the writers of its anonymous volumes, so they must not entitle it to anything.
+        let named = self.on_node::<VolumeCopy>(node.id).filter(|copy| copy.owner().is_none());
+        let writers = named.flat_map(|copy| &copy.writers);
         let present = replicas()
             .map(|replica| (&replica.deployment, &replica.service))
             .chain(writers.map(|writer| (&writer.deployment, &writer.service)));

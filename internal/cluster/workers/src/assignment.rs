@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use jaco_state::{Record, ServiceOnNode, View};
 use jaco_types::{
-    AddressBlock, CLUSTER_KEY, DataKey, Deployment, DeploymentRevision, ExclusiveSlot, Kind, LatePin, MeshPeer, Node,
-    PortRoute, Reboot, RegistryCredential, ReplicaObserved, Sandbox, SecretSource, ServiceName, Stored, Upgrade,
+    AddressBlock, CLUSTER_KEY, DashboardSite, DataKey, Deployment, DeploymentRevision, ExclusiveSlot, Kind, LatePin,
+    ManagedCertificate, MeshPeer, Node, PortRoute, Reboot, RegistryCredential, ReplicaObserved, Sandbox, SecretSource,
+    ServiceName, Stored, Upgrade,
 };
 
 use crate::scope::Scope;
@@ -103,9 +104,7 @@ fn keys(view: &View, scope: &Scope<'_>, kind: Kind) -> Vec<String> {
         // Every node reports whether it has old data of a preview, and whether it can store a replicated volume.
         Kind::ClusterMeta | Kind::Authority | Kind::DataKey | Kind::Preview | Kind::ReplicatedVolume => all(),
         Kind::Node | Kind::NodeStatus => texts(&scope.nodes),
-        Kind::NodeSchedulability | Kind::NodeOperation | Kind::HostPaths | Kind::NodeMark => {
-            texts(scope.transfer_nodes())
-        }
+        Kind::NodeSchedulability | Kind::NodeOperation | Kind::HostPaths | Kind::NodeMark => texts(&scope.partners),
         Kind::Upgrade => singleton_if(view.get::<Upgrade>(CLUSTER_KEY).is_some_and(|upgrade| upgrade.node == node)),
         Kind::Reboot => singleton_if(view.get(CLUSTER_KEY).and_then(Reboot::current) == Some(&scope.node.hostname)),
         Kind::Deployment => texts(&scope.deployments),
@@ -135,6 +134,11 @@ fn keys(view: &View, scope: &Scope<'_>, kind: Kind) -> Vec<String> {
                 local.any(|replica| (&replica.deployment, &replica.service) == (&port.deployment, &port.service))
             };
             keys_of(view.list().filter(|port| scope.node.has_ingress || has_replica(port)))
+        }
+        // With the dashboard's key, a worker could collect the admins' tokens.
+        Kind::ManagedCertificate if scope.node.has_ingress => {
+            let dashboard = view.list::<DashboardSite>().find_map(|site| site.domain.as_ref());
+            keys_of(view.list::<ManagedCertificate>().filter(|own| Some(&own.domain) != dashboard))
         }
         Kind::Route
         | Kind::ManagedCertificate

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use jaco_state::{ServiceOnNode, View};
 use jaco_types::{
     BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, NetworkScope, Node, NodeId, PortRoute,
-    ReplicaDesired, ReplicaObserved, ReplicatedVolume, Route, Sandbox, ServiceSpec, Subnet, VolumeCopy, VolumeTransfer,
+    Preview, ReplicaDesired, ReplicaObserved, ReplicatedVolume, Route, Sandbox, ServiceSpec, Subnet, VolumeCopy,
+    VolumeTransfer,
 };
 
 /// What one worker may see.
@@ -26,6 +27,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) volumes: BTreeSet<String>,
     pub(crate) copies: Vec<&'a VolumeCopy>,
     pub(crate) transfers: Vec<&'a VolumeTransfer>,
+    /// This node, and those with which it replicates or transfers a volume.
+    pub(crate) partners: BTreeSet<NodeId>,
     /// The nodes to which it has a tunnel, and itself. This relation is symmetric, because a tunnel with one end would
     /// be reported as a network fault.
     pub(crate) peers: BTreeSet<NodeId>,
@@ -46,13 +49,15 @@ impl<'a> Scope<'a> {
             volumes: BTreeSet::new(),
             copies: Vec::new(),
             transfers: view.list::<VolumeTransfer>().filter(|transfer| transfer.involves(node.id)).collect(),
-            peers: BTreeSet::from([node.id]),
+            partners: BTreeSet::from([node.id]),
+            peers: BTreeSet::new(),
             nodes: BTreeSet::new(),
         };
         scope.add_own_deployments(view);
         scope.add_networks(view);
         scope.add_other_deployments(view);
         scope.add_copies(view);
+        scope.add_users_of_preview_data(view);
         scope.add_nodes(view);
         scope
     }
@@ -129,24 +134,34 @@ impl<'a> Scope<'a> {
         self.copies = view.list().filter(is_visible).collect();
     }
 
+    /// The worker deletes the volumes of an ended preview unless it sees another deployment that declares them.
+    fn add_users_of_preview_data(&mut self, view: &'a View) {
+        if !view.list::<Preview>().any(|preview| preview.has_ended && preview.began_empty_on.contains(&self.node.id)) {
+            return;
+        }
+        let may_use = |spec: &&DeploymentSpec| {
+            let is_local = |key| self.volumes.iter().any(|volume| spec.is_volume_of(key, volume));
+            spec.volumes.iter().any(|(key, volume)| volume.literal_name.is_some() || volume.external || is_local(key))
+        };
+        let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+        let users = Vec::from_iter(specs.filter(may_use).map(|spec| &spec.name));
+        self.deployments.extend(users);
+    }
+
     fn add_nodes(&mut self, view: &'a View) {
         let is_peer_of_all = |other: &&Node| other.serves_ingress() || self.node.has_ingress;
         self.peers.extend(view.list::<Node>().filter(is_peer_of_all).map(|other| other.id));
         self.peers.extend(self.subnets.iter().map(|subnet| subnet.node));
-        self.peers.extend(pairs_of(view, self.node.id).flat_map(|own| [own.pair.primary.node, own.pair.standby.node]));
+        self.partners
+            .extend(pairs_of(view, self.node.id).flat_map(|own| [own.pair.primary.node, own.pair.standby.node]));
+        self.peers.extend(&self.partners);
+        self.partners.extend(self.transfers.iter().flat_map(|own| own.source.into_iter().chain([own.destination])));
         self.nodes = self.peers.clone();
         self.nodes.extend(self.replicas.iter().map(|replica| replica.node));
         let observed = self.replicas.iter().filter_map(|replica| view.get::<ReplicaObserved>(replica.id.as_str()));
         self.nodes.extend(observed.map(|replica| replica.node));
         self.nodes.extend(self.copies.iter().map(|copy| copy.node));
-        self.nodes.extend(self.transfer_nodes().collect::<Vec<_>>());
-    }
-
-    /// Returns this node, and those with which it exchanges a volume.
-    pub(crate) fn transfer_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let others =
-            self.transfers.iter().flat_map(|transfer| transfer.source.into_iter().chain([transfer.destination]));
-        others.chain([self.node.id])
+        self.nodes.extend(&self.partners);
     }
 }
 

@@ -129,7 +129,8 @@ fn new_audiences(view: &View, entity: &Entity) -> Vec<Topic> {
     let Some(spec) = DeploymentRevision::from_entity(entity).map(|revision| &*revision.spec).or_else(active) else {
         return Vec::new();
     };
-    let mut topics = Vec::new();
+    let has_ended_preview = || view.list::<jaco_types::Preview>().any(|preview| preview.has_ended);
+    let mut topics = Vec::from_iter((!spec.volumes.is_empty() && has_ended_preview()).then_some(Topic::AllWorkers));
     for service in spec.services.values() {
         let external = spec.networks_of(service).into_iter().filter(|network| network.scope.deployment.is_none());
         topics.extend(external.map(|network| Topic::Network(network.scope)));

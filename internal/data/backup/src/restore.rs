@@ -245,14 +245,12 @@ impl Restore<'_> {
                     identity: self.requester.identity.clone(),
                     started_at_ms: view.now_ms(),
                 };
-                if let Some(transaction) = jaco_controlplane::begin_transfer(view, transfer) {
-                    self.backups.parts().store.propose(transaction).await.map_err(|error| error.user_error())?;
-                }
+                let transfer = self.backups.parts().volumes.begin_transfer(transfer).await?;
                 let mut call = RelayedPart::open(self.backups, view, node, name.as_str()).await?;
-                call.step(first_command(command), report).await.map(|_| call)
+                call.step(first_command(command), report).await.map(|_| (call, transfer))
             });
         }
-        let mut calls = try_join_all(fetches).await?;
+        let (mut calls, _transfers): (Vec<_>, Vec<_>) = try_join_all(fetches).await?.into_iter().unzip();
         if self.request.from_copies {
             return self
                 .commit(|view| Ok(superseded::resolve_divergence(view, steps, self.requester.identity.as_str())))

@@ -139,6 +139,7 @@ pub use jaco_file_copy::{DiskUsage, SyncPass};
 pub use node::{Call, CallResponses, ChunkStream, Disk, OpenVolume, Peers, Settled, Staged, VolumeLock};
 pub use output::Output;
 pub use staging::Staging;
+pub use workers::TransferGuard;
 
 use error::{Interrupted, OwnedByOtherDeployment, TargetError};
 

@@ -180,6 +180,12 @@ impl Api {
             v1::node_update_request::Change::Role(role) => NodeUpdate::Role(node_role(role)?),
             v1::node_update_request::Change::Ingress(has_ingress) => NodeUpdate::Ingress(has_ingress),
         };
+        let view = self.linearizable_view().await?;
+        let node = jaco_controlplane::find_node(&view, &host)?;
+        if change == NodeUpdate::Role(NodeRole::Worker) && node.is_manager() {
+            self.check_no_last_copy(host.as_str()).await?;
+            self.parts().blobs()?.hand_over(node.id).await?;
+        }
         self.parts().enrollment()?.update_node(&host, change, actor, id).await?;
         Ok(v1::NodeOperationResponse { hostname: host.to_string() })
     }

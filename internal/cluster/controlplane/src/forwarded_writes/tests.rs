@@ -584,9 +584,10 @@ fn a_worker_may_do_less_than_a_manager() {
     };
     let as_service = |name: &str| ReplicaObserved { service: name.parse().unwrap(), ..at("10.244.2.5") };
     let large = NodeStatus { details: [("a".to_owned(), "x".repeat(300_000))].into(), ..status(FROM) };
+    let volume = |deployment| VolumeCopy::new("x".to_owned(), FROM, deployment_name(deployment), "x".to_owned());
     let oom = |t: &mut Transaction, node: &str| done(t.put(status(FROM)).audit("oom_killed", [("node", node)]));
     type Fill<'a> = &'a dyn Fn(&mut Transaction);
-    let table: [(&str, &str, bool, Fill<'_>); 11] = [
+    let table: [(&str, &str, bool, Fill<'_>); 14] = [
         ("its status", "system", true, &|t| done(t.put(status(FROM)))),
         ("a replica at its own address", "system", true, &|t| done(t.put(at("10.244.2.5")))),
         ("an event about itself", "system", true, &|t| oom(t, "b")),
@@ -594,6 +595,12 @@ fn a_worker_may_do_less_than_a_manager() {
         ("an operator's event", "system", false, &|t| done(t.put(status(FROM)).audit("secret_set", [("node", "b")]))),
         ("a replica at another node's address", "system", false, &|t| done(t.put(at("10.244.3.5")))),
         ("a replica as another service", "system", false, &|t| done(t.put(as_service("db")))),
+        ("a volume of its deployment", "system", true, &|t| done(t.put(volume("shop")))),
+        ("a volume of another deployment", "system", false, &|t| done(t.put(volume("bank")))),
+        ("a flood of events that is bound to fail", "system", false, &|t| {
+            (0..1000).for_each(|_| oom(t, "b"));
+            t.check_unchanged::<NodeStatus>("gone", Some(1));
+        }),
         ("a large record", "system", false, &|t| done(t.put(large.clone()))),
         ("a subnet", "system", false, &|t| {
             done(t.put(subnet(FROM, "10.244.9.0/24")).put(claim(ClaimKind::Subnet, "10.244.9.0/24", "shop")));

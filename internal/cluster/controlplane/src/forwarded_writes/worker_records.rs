@@ -4,10 +4,10 @@
 //! A manager's reports are taken on trust, because it could sign itself any identity. A worker's must not redirect
 //! traffic, choose the image of another node, or put other services' secrets into its assignment.
 
-use jaco_state::{Command, View};
+use jaco_state::{Command, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WRITES, View};
 use jaco_types::{
-    Deployment, Endpoint, Kind, Node, PairRequest, ReplicaDesired, ReplicaObserved, ReplicatedVolume, Subnet,
-    VolumeCopy,
+    Deployment, DeploymentName, Endpoint, Kind, Node, PairRequest, ReplicaDesired, ReplicaObserved, ReplicatedVolume,
+    Subnet, VolumeCopy, VolumeTransfer,
 };
 
 use super::Change;
@@ -18,6 +18,7 @@ const MAX_RECORD_BYTES: usize = 256 * 1024;
 const MAX_VOLUME_RECORD_BYTES: usize = 8 * 1024;
 const MAX_VOLUME_RECORDS: usize = 2_000;
 const MAX_EVENT_BYTES: usize = 4 * 1024;
+const MAX_EVENTS: usize = 256;
 
 /// The audit events that a worker may record, each with the field that must name the worker.
 const EVENTS: [(&str, &str); 5] = [
@@ -33,6 +34,13 @@ pub(super) fn check_command(worker: &Node, command: &Command) -> Result<(), Writ
     let reject = |action| Err(WriteRejection::NotForWorkers { worker: worker.hostname.clone(), action });
     if !command.actor().is_node() || command.request_id().is_some() || command.is_leader_only() {
         return reject("act as an operator or as the leader");
+    }
+    // Only the sender has checked the size, and an entry that does not fit into a log segment stops the leader.
+    if command.encoded_len() > MAX_TRANSACTION_BYTES
+        || command.writes().max(command.checks().count()) > MAX_TRANSACTION_WRITES
+        || command.audit_events().count() > MAX_EVENTS
+    {
+        return reject("send a transaction of this size");
     }
     for (kind, key, body) in command.written() {
         let limit = if kind == Kind::VolumeCopy as u32 { MAX_VOLUME_RECORD_BYTES } else { MAX_RECORD_BYTES };
@@ -119,11 +127,22 @@ fn is_plausible(view: &View, worker: &Node, copy: &VolumeCopy) -> bool {
             || view.services_on(worker).any(|found| is_owner(&found.revision.deployment, found.name))
             || (copy.writers.is_empty() && observed.any(|replica| is_owner(&replica.deployment, &replica.service)));
     }
+    if before.is_some() {
+        return true;
+    }
     let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     let services = specs.flat_map(|spec| spec.services.iter().map(move |(name, service)| (spec, name, service)));
     let users = services.filter(|(spec, name, _)| view.has_data_in(spec, name, &copy.volume));
     let verdicts = users.map(|(.., service)| service.node_rules.unmet_by(worker).is_none());
-    before.is_some() || verdicts.reduce(|a, b| a || b).unwrap_or(true)
+    has_worked_for(view, worker, &copy.deployment) && verdicts.reduce(|a, b| a || b).unwrap_or(true)
+}
+
+/// Whether a worker has had a reason to create a volume of this deployment, which then becomes part of its backups.
+fn has_worked_for(view: &View, worker: &Node, deployment: &DeploymentName) -> bool {
+    view.on_node::<ReplicaDesired>(worker.id).any(|replica| replica.deployment == *deployment)
+        || view.on_node::<ReplicaObserved>(worker.id).any(|replica| replica.deployment == *deployment)
+        || view.on_node::<VolumeCopy>(worker.id).any(|copy| copy.deployment == *deployment)
+        || view.list::<VolumeTransfer>().any(|own| own.destination == worker.id && own.deployments.contains(deployment))
 }
 
 /// Whether a replicated volume stays on the nodes that it has, or that the leader has chosen.

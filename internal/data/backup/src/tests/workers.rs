@@ -28,6 +28,10 @@ async fn a_workers_volume_is_backed_up_and_restored_without_its_access_to_the_re
     rig.restore(|request| request.name = "shop".into()).await.1.unwrap();
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], saved);
     assert!(rig.disk("a").lock().volumes.is_empty(), "the manager keeps no copy");
+    jaco_testkit::eventually("the worker's permission ends", async || {
+        rig.view().count::<jaco_types::VolumeTransfer>() == 0
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Prevents removing a node that has the last copy of an image that is in no registry.
+//! Prevents removing or demoting a node that has the last copy of an image that is in no registry.
 
 use jaco_image_store::needed_images;
 use jaco_proto::v1;
@@ -24,16 +24,19 @@ impl Api {
             return Ok(());
         };
         let text = format!(
-            "{hostname} has the only copy of image {digest:.19}; retry when `jaco image list` shows another copy, \
-             or pass --force"
+            "{hostname} has the only copy of image {digest:.19}; retry when `jaco image list` shows a copy on another \
+             manager, or remove the node with --force"
         );
         Err(UserError::new(ErrorCode::Conflict, text).with("hostname", hostname).with("digest", digest))
     }
 }
 
 fn has_last_copy(responses: &NodeResponses<'_>, hostname: &str, digest: &String) -> bool {
-    let copies =
-        responses.iter().filter(|(_, response)| response.as_ref().is_ok_and(|node| node.digests.contains(digest)));
+    // No node can download an image from a worker.
+    let managers = responses
+        .iter()
+        .filter(|(node, _)| node.is_manager() && (!node.is_demoting || node.hostname.as_str() == hostname));
+    let copies = managers.filter(|(_, response)| response.as_ref().is_ok_and(|node| node.digests.contains(digest)));
     copies.map(|(node, _)| node.hostname.as_str()).eq([hostname])
 }
 
@@ -51,5 +54,7 @@ mod tests {
         let responses = Vec::from_iter(nodes.iter().zip([has("12"), has("23"), unresponsive]));
         let is_last = ["1", "2", "3", "4"].map(|digest| has_last_copy(&responses, "a", &digest.to_owned()));
         assert_eq!(is_last, [true, false, false, false]);
+        let worker = Node { role: jaco_types::NodeRole::Worker, ..nodes[1].clone() };
+        assert!(has_last_copy(&[(&nodes[0], has("2")), (&worker, has("2"))], "a", &"2".to_owned()));
     }
 }

@@ -38,13 +38,14 @@ impl Api {
         }
         self.parts().store.propose(audit(&command, &node.hostname)).await.map_err(|error| error.user_error())?;
         let peers = &*self.parts().other_nodes;
+        let mut transfer = None;
         let events = if let Some(events) = self.command_replicated(&view, &command, node.id).await? {
             events
         } else if node.id == self.parts().node {
-            self.parts().volumes.admit_workers(&command, node.id).await?;
+            transfer = self.parts().volumes.admit_workers(&command, node.id).await?;
             self.parts().volumes.start(command, archive)
         } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
-            self.parts().volumes.admit_workers(&command, node.id).await?;
+            transfer = self.parts().volumes.admit_workers(&command, node.id).await?;
             let events = open_node_stream(peers, node, messages::to_node(command.clone(), archive)).await?;
             self.parts().volumes.finish_for_worker(command, node.id, events)
         } else {
@@ -53,7 +54,7 @@ impl Api {
             responses.try_filter_map(|response| async { Ok(messages::from_exec(response)) }).boxed()
         };
         Ok(Box::pin(events.map(move |event| {
-            let _keep_permits = &permits;
+            let _keep = (&permits, &transfer);
             event
         })))
     }
