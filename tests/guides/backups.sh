@@ -86,6 +86,11 @@ what_other_suites_run() {
     page docs/guides/leaked-keys.md
     not_run '--drop-old' 'it needs a fourth node that is off'
     not_run 'jaco.old' 'it needs systemd on that node'
+    tested_by 'rotate-recovery-key' a_database_on_a_worker_is_moved_backed_up_and_restored
+    page docs/guides/workers.md
+    tested_by '--role worker' an_application_on_workers_is_updated_without_a_failed_request
+    tested_by 'jaco node ingress' a_worker_has_no_secret_and_no_network_of_another_deployment
+    tested_by 'jaco node promote' a_worker_is_promoted_and_demoted_under_its_containers
     page docs/guides/server-snapshots.md
     tested_by 'jaco node reset' a_node_is_cloned_and_restored_from_a_snapshot
     tested_by 'accept-data' a_node_is_cloned_and_restored_from_a_snapshot

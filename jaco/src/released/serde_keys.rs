@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use jaco_types::{DeploymentStatus, NodeState, ReplicaState, Role};
+use jaco_types::{DeploymentStatus, NodeRole, NodeState, ReplicaState, Role};
 use serde_json::{Value, json};
 use syn::{Attribute, Data, DataEnum, Fields, GenericArgument, PathArguments, Type};
 
@@ -211,6 +211,7 @@ pub fn scalar(name: &str) -> Option<&'static str> {
 pub fn shared_words(name: &str) -> Option<Value> {
     match name {
         "DeploymentStatus" => Some(json!(DeploymentStatus::ALL)),
+        "NodeRole" => Some(json!(NodeRole::ALL)),
         "NodeState" => Some(json!(NodeState::ALL)),
         "ReplicaState" => Some(json!(ReplicaState::ALL)),
         "Role" => Some(json!(Role::ALL)),

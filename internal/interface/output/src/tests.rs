@@ -400,7 +400,7 @@ fn cluster_init_and_status() {
     assert_eq!(
         object(&view)["nodes"][0],
         json!({"hostname": "n1", "address": "10.0.0.1:7001", "grpc_address": "10.0.0.1:7000", "status": "ready",
-               "suffrage": "voter", "version": "0.0.1"})
+               "suffrage": "voter", "role": "manager", "ingress": true, "version": "0.0.1"})
     );
     assert_eq!(object(&view)["store_bytes"], json!(104_857_600));
     let full = v1::ClusterStatusResponse { store_bytes: 205 << 20, ..wire };

@@ -40,9 +40,7 @@ impl Fixture {
     async fn join(&self, hash: &str, id: u64, name: &str, key: &PrivateKey) -> Result<Joined, ErrorCode> {
         let encryption_key = EncryptionSecretKey::generate().unwrap();
         let node = node_with_keys(id, name, &encryption_key);
-        let names =
-            RequestNames { hostname: Some(node.hostname.clone()), addresses: Vec::new(), ..RequestNames::default() };
-        let request = CertificateRequest::new(key, &names).unwrap();
+        let request = CertificateRequest::new(key, &RequestNames::default()).unwrap();
         let (token_hash, feature_level) = (hash.to_owned(), self.level);
         let join = JoinRequest {
             host_routes: Vec::new(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jaco_proto::v1::{self, proposal_outcome::Outcome};
-use jaco_state::{Check, Command, ProposeError, Stamp, Store, Transaction};
+use jaco_state::{Command, ProposeError, Stamp, Store, Transaction};
 use jaco_testkit::{deployed, deployment_name, deployment_spec};
 use jaco_types::{
     Actor, Node, NodeId, NodeRole, NodeSchedulability, Preview, ReplicaDesired, ReplicaObserved, Stored, VolumeCopy,
@@ -135,17 +135,11 @@ async fn an_assignment_larger_than_a_message_is_applied_as_a_whole() {
 async fn an_oversized_entry_from_a_worker_never_reaches_the_log() {
     let rig = Rig::start().await;
     let (web, index) = (rig.connect(WEB).await, rig.view().index());
-    let mut transaction = unschedulable(WEB);
-    transaction.reply = vec![0; 1_000_000].into();
-    let part = Command::new(transaction).unwrap().encode_entry(Stamp { incarnation: 0, time_ms: 0 });
-    let padding = Transaction {
-        checks: vec![Check::Absent { kind: Node::KIND, key: "x".repeat(1_000_000) }],
-        ..unschedulable(WEB)
-    };
-    let padding = Command::new(padding).unwrap();
-    // Protobuf appends the repeated fields of concatenated messages.
-    let whole = padding.encode_entry(Stamp { incarnation: 0, time_ms: 0 });
-    let entry = Bytes::from([&part[..], &whole[whole.len() - padding.encoded_len()..]].concat());
+    let entry = Command::new(unschedulable(WEB)).unwrap().encode_entry(Stamp { incarnation: 0, time_ms: 0 });
+    // Append the field `reply`, because `Command::new` rejects a transaction of this size.
+    let mut entry = entry.to_vec();
+    prost::encoding::bytes::encode(6, &vec![0; 7 << 20], &mut entry);
+    let entry = Bytes::from(entry);
     let outcome = web.store.call_leader(v1::WorkerProposal { entry }).await.unwrap().outcome;
     assert!(matches!(&outcome, Some(Outcome::NotPermitted(reason)) if reason.contains("size")), "{outcome:?}");
     assert_eq!(rig.view().index(), index);
@@ -154,7 +148,7 @@ async fn an_oversized_entry_from_a_worker_never_reaches_the_log() {
 #[tokio::test(start_paused = true)]
 async fn a_worker_sees_the_deployment_that_protects_the_volume_of_an_ended_preview() {
     let rig = Rig::start().await;
-    let (web, name) = (rig.connect(WEB).await, deployment_name("shop-pr1"));
+    let (web, name) = (rig.connect(WEB).await, deployment_name("shop--pr1"));
     let preview = Preview {
         name: name.clone(),
         original: deployment_name("shop"),
@@ -164,7 +158,7 @@ async fn a_worker_sees_the_deployment_that_protects_the_volume_of_an_ended_previ
         has_ended: true,
         cleared_by: Default::default(),
     };
-    let copy = VolumeCopy::new("jaco_shop-pr1_data".to_owned(), WEB, name, "data".to_owned());
+    let copy = VolumeCopy::new("jaco_shop--pr1_data".to_owned(), WEB, name, "data".to_owned());
     rig.write(|all| _ = all.put(preview).put(copy.clone())).await;
     assert!(web.store.view().is_data_of_ended_preview(&copy));
     // It has no replica, on this worker or anywhere else.

@@ -57,7 +57,8 @@ fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<
         report.reject(
             "deploy.placement.subject",
             field,
-            "unsupported constraint; use node.hostname, node.role or node.labels.NAME, and set labels with `jaco node label`",
+            "unsupported constraint; use node.hostname, node.role or node.labels.NAME, and set labels with \
+             `jaco node label`",
         );
     }
     None

@@ -27,7 +27,7 @@ fn policy(scopes: u32) -> Policy {
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
         resets_untracked: false,
-        workers: [([10, 16, 0, 2].into(), WorkerAccess { serves_ingress: false, ports: [7800].into() })].into(),
+        workers: [([10, 16, 0, 9].into(), WorkerAccess { serves_ingress: false, ports: [7800].into() })].into(),
         sandboxes: Default::default(),
         ipv6_ranges: vec![Ipv6Range::DEFAULT.subnet("10.0.0.0/12".parse().unwrap())],
         cluster_ranges: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
@@ -120,6 +120,23 @@ fn probed_connection_to_a_missing_container_is_reset_after_a_boot() {
     assert!(!firewall.is_after_boot());
     peer.inside(|| reset::trigger_challenge_acks(|_| true)).unwrap();
     assert_eq!(idle.take_error().unwrap().map(|error| error.kind()), Some(io::ErrorKind::ConnectionReset));
+}
+
+#[test]
+fn a_worker_reaches_only_its_replication_port_and_containers_only_with_the_ingress() {
+    const TEST: &str = "a_worker_reaches_only_its_replication_port_and_containers_only_with_the_ingress";
+    let Some((node, peer)) = node_and_peer(TEST) else { return };
+    let mut firewall = node.inside(Firewall::open).unwrap();
+    let _listeners = node.inside(|| [7800, 7801].map(|port| TcpListener::bind(("10.16.0.1", port)).unwrap()));
+    let connects = |target: &str| {
+        peer.inside(|| TcpStream::connect_timeout(&target.parse().unwrap(), Duration::from_millis(300))).is_ok()
+    };
+    for serves_ingress in [false, true] {
+        let workers = [([10, 16, 0, 2].into(), WorkerAccess { serves_ingress, ports: [7800].into() })].into();
+        firewall.apply(Policy { workers, ..policy(2) }).unwrap();
+        assert_eq!(["10.16.0.1:7800", "10.16.0.1:7801", "10.9.0.2:80"].map(connects), [true, false, false]);
+        assert_eq!(firewall.attempts().unwrap()[0].forwarded > 0, serves_ingress);
+    }
 }
 
 #[test]
