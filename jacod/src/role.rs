@@ -13,8 +13,9 @@ use jaco_state::{Store, View};
 
 /// A worker's assignment is in this directory.
 const ASSIGNMENT: &str = "assignment";
-/// The directories with the cluster state, the checkouts of Git sources, and backups in progress.
-const MANAGER_DIRECTORIES: [&str; 3] = ["raft", "git", "backup"];
+/// The cluster state, the checkouts of Git sources, and backups in progress. `raft/mark` stays: without its sequence
+/// number, the node would look restored from a snapshot after its next promotion.
+const MANAGER_DIRECTORIES: [&str; 4] = ["raft/log", "raft/snapshots", "git", "backup"];
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Records that the node has the other role. `view` is its last one, from which it learns whom to contact.
@@ -34,21 +35,27 @@ pub(crate) fn prepare_worker(data_dir: &Path) -> io::Result<PathBuf> {
     for name in MANAGER_DIRECTORIES {
         jaco_fs::if_present(std::fs::remove_dir_all(data_dir.join(name)))?;
     }
+    // A worker that has just joined has the incarnation ID of its empty store in this file.
+    jaco_fs::if_present(std::fs::remove_file(data_dir.join("raft/identity")))?;
     jaco_fs::create_private_directory(&data_dir.join(ASSIGNMENT))?;
     Ok(data_dir.join(ASSIGNMENT).join("records"))
+}
+
+/// Whether a manager was a worker, and has not caught up yet.
+pub(crate) fn is_promoting(data_dir: &Path) -> bool {
+    data_dir.join(ASSIGNMENT).exists()
 }
 
 /// If the node has just been promoted, waits until it has the whole log. It already has containers, and would otherwise
 /// reconfigure their network for every state that the cluster has been in.
 pub(crate) async fn finish_promotion(data_dir: &Path, store: &dyn Store) {
-    let assignment = data_dir.join(ASSIGNMENT);
-    if !assignment.exists() {
+    if !is_promoting(data_dir) {
         return;
     }
     while !store.linearizable_view().await.is_ok_and(|view| view.cluster().is_some()) {
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    if let Err(error) = std::fs::remove_dir_all(&assignment) {
+    if let Err(error) = std::fs::remove_dir_all(data_dir.join(ASSIGNMENT)) {
         tracing::warn!(%error, "cannot delete the assignment that this node had as a worker");
     }
 }

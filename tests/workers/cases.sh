@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The cases. host1 to host3 are managers, and host4 and host5 are workers. Each case begins and ends with `shop` running
-# on the workers, and `bank` on host1.
+# The cases. host1 to host3 are managers, and host4 and host5 are workers. Each case begins with `shop` running
+# on the workers, and `bank` on host1. The last one leaves host5 a manager.
 
 nodes() { jaco cluster status -o json | jq -r "[.nodes | sort_by(.hostname)[] | .$1] | join(\" \")"; }
 are_ready() { prints 'ready ready ready ready ready' nodes status; }
@@ -52,7 +52,7 @@ a_worker_has_no_secret_and_no_network_of_another_deployment() {
     on host1 grep --recursive --quiet planted-vault /var/lib/jaco
     for host in host4 host5; do
         exits 1 '' on $host grep --recursive --devices=skip --files-with-matches --extended-regexp 'planted-vault|bank' /var/lib/jaco /run/jaco
-        on $host test ! -e /var/lib/jaco/raft
+        on $host test ! -e /var/lib/jaco/raft/log
         refuses worker on $host jaco status
         refuses worker on $host jaco token issue --name mine
         refuses curl: site $host
@@ -103,9 +103,9 @@ a_database_on_a_worker_is_moved_backed_up_and_restored() {
     soon prints "$destination" replicas db host
     soon prints 42 sql 'table orders'
 
-    on host1 mkdir -p /srv/backups
+    on host1 mkdir -p /var/lib/backups
     jq -r .recovery_key "${work:?}/cluster.json" >recovery.key
-    jaco backup init /srv/backups --node host1 --recovery-key-file recovery.key >/dev/null
+    jaco backup init /var/lib/backups --node host1 --recovery-key-file recovery.key >/dev/null
     jaco backup now >/dev/null
     says 'Keep the old key' jaco cluster rotate-recovery-key new.key
     sql 'drop table orders'
@@ -124,11 +124,38 @@ a_worker_is_promoted_and_demoted_under_its_containers() {
     soon says bank on host5 jaco status
     soon prints hello site host5
     says 'rotate-ca' jaco node demote host5
-    soon on host5 test ! -e /var/lib/jaco/raft
+    soon on host5 test ! -e /var/lib/jaco/raft/log
     soon are_ready
     soon prints 'manager manager manager worker worker' nodes role
     refuses worker on host5 jaco status
     prints "$before" containers host5
     apply --quiet -e ROUND=3 >/dev/null
     soon prints 42 sql 'table orders'
+}
+
+a_worker_and_a_former_manager_find_a_leader_that_was_a_worker() {
+    local host
+    lab kill host4
+    jaco node promote host5 >/dev/null
+    soon says bank on host5 jaco status
+    # An earlier case may have put the repository on host1.
+    if [ -e recovery.key ]; then jaco backup init /var/lib/backups --node host5 --recovery-key-file new.key >/dev/null; fi
+    # The last one is the node that serves the command.
+    server=$(address host1):7000
+    for host in host3 host2 host1; do says rotate-ca jaco node demote $host; done
+    server=$(address host5):7000
+    soon prints 'worker worker worker worker manager' nodes role
+    says 'already a worker' jaco node demote host2
+
+    # host4 knows only managers that are now workers.
+    lab boot host4
+    soon are_ready
+    # Each replays a log in which it has a record, and the leader is unknown or a worker.
+    for host in host{1,2,3}; do
+        jaco node promote "$host" >/dev/null
+        soon says bank on "$host" jaco status
+    done
+    soon are_ready
+    soon prints 42 sql 'table orders'
+    prints_nothing jaco audit --type node_put_back -q
 }

@@ -17,7 +17,7 @@ pub const CA_KEY_CONTEXT: EncryptionContext<'static> = EncryptionContext { kind:
 /// One node's access to the cluster's encrypted values.
 #[derive(Debug, Clone)]
 pub struct Encryption {
-    node: NodeId,
+    pub(crate) node: NodeId,
     secret_key: EncryptionSecretKey,
 }
 

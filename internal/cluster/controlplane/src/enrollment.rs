@@ -262,7 +262,8 @@ impl Enrollment {
         self.commit(request_id, plan).await
     }
 
-    /// Changes a node's role, or whether it serves the ingress as a worker. Returns once the node's record has the role.
+    /// Changes a node's role, or whether it serves the ingress as a worker. Returns once the node's record has the role,
+    /// unless this node is demoting itself.
     ///
     /// # Errors
     /// Those of [`NodeUpdate::plan`], and write errors; `outcome_unknown` if a demotion does not finish in time.
@@ -280,7 +281,10 @@ impl Enrollment {
         };
         self.commit(request_id, plan).await?;
         let (mut view, deadline) = (self.store.view(), Instant::now() + DEMOTION_TIMEOUT);
-        while change == NodeUpdate::Role(NodeRole::Worker) && intent::find_node(&view, hostname)?.is_demoting {
+        // A node that has left the Raft group never sees the end of its own demotion.
+        let waits = change == NodeUpdate::Role(NodeRole::Worker)
+            && intent::find_node(&view, hostname)?.id != self.encryption.node;
+        while waits && intent::find_node(&view, hostname)?.is_demoting {
             let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
             let unfinished = |_elapsed| ClusterError::DemotionUnfinished(hostname.clone());
             view = next.map_err(unfinished)?.map_err(|error| error.user_error())?;

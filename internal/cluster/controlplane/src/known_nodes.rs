@@ -68,13 +68,21 @@ pub struct KnownNodes {
     /// The nodes listed in this node's join response. Empty on the first node, and after a join with an earlier
     /// version.
     joined: Vec<JoinedNode>,
+    is_replaying: Box<dyn Fn() -> bool + Send + Sync>,
     queries: Queries,
 }
 
 impl KnownNodes {
     /// Creates the checker for `local_node`. `joined` contains the nodes listed in its join response.
     pub fn new(local_node: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
-        KnownNodes { local_node, store, client, joined, queries: Queries::default() }
+        KnownNodes { local_node, store, client, joined, is_replaying: Box::new(|| false), queries: Queries::default() }
+    }
+
+    /// Accepts the nodes in `joined` for as long as `is_replaying` holds. A promoted node replays the log from the
+    /// start, so its state has its own record long before that of the leader.
+    #[must_use]
+    pub fn while_replaying(self, is_replaying: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        KnownNodes { is_replaying: Box::new(is_replaying), ..self }
     }
 
     /// Returns whether the node with this key belongs to the cluster: either this node's join response listed it, or a
@@ -83,7 +91,9 @@ impl KnownNodes {
     /// `address` is the caller's source address. Concurrent queries are limited per address.
     pub async fn confirm(&self, node: NodeId, public_key: &str, address: IpAddr) -> bool {
         let view = self.store.view();
-        if is_listed_at_join(&view, self.local_node, &self.joined, node, public_key) {
+        if is_listed_at_join(&view, self.local_node, &self.joined, node, public_key)
+            || (is_listed(&self.joined, node, public_key) && (self.is_replaying)())
+        {
             return true;
         }
         // The leader's member list is up to date, so querying other nodes would not help.
@@ -157,8 +167,11 @@ pub fn is_listed_at_join(
     if view.get::<Node>(&local_node).is_some() || view.get::<Tombstone>(&local_node).is_some() {
         return false;
     }
-    let is_node = |known: &JoinedNode| known.node_id == node && known.public_keys.iter().any(|key| key == public_key);
-    joined.iter().any(is_node) || (joined.is_empty() && view.cluster().is_none())
+    is_listed(joined, node, public_key) || (joined.is_empty() && view.cluster().is_none())
+}
+
+fn is_listed(joined: &[JoinedNode], node: NodeId, public_key: &str) -> bool {
+    joined.iter().any(|known| known.node_id == node && known.public_keys.iter().any(|key| key == public_key))
 }
 
 /// Returns the nodes that can confirm another node, with their cluster addresses. The state of a newly joined node may

@@ -37,6 +37,7 @@ pub(crate) use handover::{Handover, handovers};
 pub use machine_load::{HostSampler, SyncMeter};
 pub use node::{Lease, NodeSample, SessionClient, SessionEvents, SessionIdentity, SessionSource};
 pub(crate) use publish::{is_responsive, publish};
+pub use table::not_leader;
 pub use table::{NodeReport, SessionTable, SessionTableOptions};
 
 use std::time::Duration;

@@ -80,6 +80,9 @@ impl PlacementRequest<'_> {
             Some(Exclusion::Constraint(constraint)) => reject(
                 format!("it does not satisfy the constraint `{constraint}`"),
                 match (&constraint.label, constraint.equals) {
+                    (Some(label), _) if label == jaco_types::Constraint::ROLE => {
+                        "change the constraint, or the node's role".to_owned()
+                    }
                     (Some(label), true) => format!("jaco node label {host} {label}={}", constraint.value),
                     (Some(label), false) => format!("jaco node label {host} {label}-"),
                     (None, _) => "change the constraint".to_owned(),

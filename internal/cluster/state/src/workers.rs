@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, NetworkScope, Node, NodeId, ReplicaDesired, ServiceName,
-    ServiceSpec, Subnet, VolumeCopy,
+    Deployment, DeploymentName, DeploymentRevision, NetworkScope, Node, NodeId, ReplicaDesired, ReplicaObserved,
+    ServiceName, ServiceSpec, Subnet, VolumeCopy, VolumeTransfer,
 };
 
 use crate::machine::EntryMeta;
@@ -65,6 +65,21 @@ impl View {
             self.service_of(deployment, self.get::<Deployment>(deployment.as_str())?.active_revision, service)
         });
         scheduled.chain(active.filter(|found| found.service.node_rules.unmet_by(node).is_none()))
+    }
+
+    /// Whether a worker may record that it has a named volume. The record attracts the services that mount the volume,
+    /// and makes it part of its deployment's backups.
+    pub fn may_have_copy(&self, worker: &Node, copy: &VolumeCopy) -> bool {
+        let (node, deployment) = (worker.id, &copy.deployment);
+        let has_worked_for_it = self.on_node::<ReplicaDesired>(node).any(|own| own.deployment == *deployment)
+            || self.on_node::<ReplicaObserved>(node).any(|own| own.deployment == *deployment)
+            || self.on_node::<VolumeCopy>(node).any(|own| own.deployment == *deployment)
+            || self.list::<VolumeTransfer>().any(|own| own.destination == node && own.deployments.contains(deployment));
+        let specs = self.list::<Deployment>().filter_map(|deployment| self.active_spec(&deployment.name));
+        let services = specs.flat_map(|spec| spec.services.iter().map(move |(name, service)| (spec, name, service)));
+        let users = services.filter(|(spec, name, _)| self.has_data_in(spec, name, &copy.volume));
+        let verdicts = users.map(|(.., service)| service.node_rules.unmet_by(worker).is_none());
+        has_worked_for_it && verdicts.reduce(|a, b| a || b).unwrap_or(true)
     }
 
     /// Returns a network's subnets on all nodes.

@@ -37,6 +37,11 @@ pub(super) async fn run(
     if force && let Ok(listing) = client.volume_list(ListRequest {}, invocation.deadline(SHORT_TIMEOUT)).await {
         warn_of_lost_data(&listing, &hostname, invocation);
     }
+    if removed.iter().any(|node| node.role() == jaco_proto::v1::NodeRole::Worker) {
+        invocation
+            .note(&format!("If {hostname} may be compromised, change the secrets of the services that ran on it."));
+        return Ok(());
+    }
     invocation.note(&format!(
         "{hostname} held a copy of the cluster's keys. If its disk may be compromised, replace the cluster CA: jaco \
          cluster rotate-ca"

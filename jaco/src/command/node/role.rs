@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 use jaco_proto::v1::node_update_request::Change;
-use jaco_proto::v1::{NodeRole, NodeUpdateRequest};
+use jaco_proto::v1::{NodeListRequest, NodeRole, NodeUpdateRequest};
 
 use crate::command::NORMAL_TIMEOUT;
 use crate::failure::Failure;
@@ -25,6 +25,12 @@ pub(super) async fn promote(hostname: &str, invocation: &Invocation<'_>) -> Resu
 }
 
 pub(super) async fn demote(hostname: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let listing =
+        invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(NORMAL_TIMEOUT)).await?;
+    if listing.nodes.iter().any(|node| node.hostname == hostname && node.role() == NodeRole::Worker) {
+        let text = format!("Node {hostname} is already a worker.");
+        return update(hostname, Change::Role(NodeRole::Worker.into()), text, invocation).await;
+    }
     let text = format!(
         "Node {hostname} is a worker, and serves routes only with `jaco node ingress {hostname} on`. It has had every \
          key of the cluster. The data key is being replaced. Before you treat the node as untrusted, also:\n  \

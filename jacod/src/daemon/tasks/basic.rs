@@ -120,7 +120,9 @@ fn manager_service(parts: &Parts, cluster: &ClusterParts, raft: &ReplicatedStore
         }
     });
     let joined = cluster.trust.record.nodes.clone();
-    let known_nodes = KnownNodes::new(base.node, Arc::new(raft.clone()), cluster.node_client.clone(), joined);
+    let data_dir = base.config.data_dir.clone();
+    let known_nodes = KnownNodes::new(base.node, Arc::new(raft.clone()), cluster.node_client.clone(), joined)
+        .while_replaying(move || crate::role::is_promoting(&data_dir));
     InternalApi::new(InternalParts { store: Arc::clone(&base.store), peers: Arc::new(raft.clone()), known_nodes })
         .with_daemon(api.clone())
         .with_sessions(control_plane.sessions.clone())

@@ -150,6 +150,7 @@ impl Gate {
     /// Returns this node's evidence of what another node's disk has contained.
     pub(crate) fn evidence(&self, view: &View, node: NodeId) -> Evidence {
         let acknowledged = self.state().acknowledged.get(&node).copied();
+        let acknowledged = acknowledged.filter(|entry| entry.index >= rules::role_change_index(view, node));
         Evidence { mark: rules::known_sequence_number(view, node).into(), acknowledged }
     }
 
@@ -312,6 +313,21 @@ mod tests {
         gate.set_floor(Floor { learners_ahead: [NodeId(2)].into(), ..floor });
         gate.set_floor(floor);
         assert_eq!([2, 3].map(|id| gate.is_ahead(&View::default(), NodeId(id))), [true, false]);
+    }
+
+    #[test]
+    fn what_a_node_acknowledged_before_its_role_changed_is_no_evidence() {
+        let (gate, store) =
+            (Gate::new("a:1", &StoredSequence::default(), View::default), jaco_testkit::cluster_store(&["a", "b"]));
+        let evidence =
+            || gate.evidence(&jaco_state::Store::view(&*store), NodeId(2)).acknowledged.map(|entry| entry.index);
+        gate.record_acknowledged(NodeId(2), 1, LogId { term: 1, index: 1 });
+        store.write(|all| _ = all.put(NodeMark { address: "b:1".to_owned(), ..NodeMark::initial(NodeId(2)) })).unwrap();
+        assert_eq!(evidence(), Some(1));
+        let index = store.write(|all| _ = all.put(NodeMark::initial(NodeId(2)))).unwrap().index;
+        assert_eq!(evidence(), None);
+        gate.record_acknowledged(NodeId(2), 1, LogId { term: 1, index });
+        assert_eq!(evidence(), Some(index));
     }
 
     #[test]

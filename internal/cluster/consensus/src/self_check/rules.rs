@@ -25,6 +25,14 @@ pub(crate) fn known_sequence_number(view: &View, node: NodeId) -> SequenceNumber
     view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
 }
 
+/// Returns the log index of a change of role after which the node has not written a sequence number, or 0. Such a change
+/// clears the address in its record.
+pub(crate) fn role_change_index(view: &View, node: NodeId) -> u64 {
+    let key = node.to_string();
+    let is_cleared = view.get::<NodeMark>(&key).is_some_and(|record| record.address.is_empty());
+    view.version::<NodeMark>(&key).filter(|_| is_cleared).unwrap_or(0)
+}
+
 /// Returns the recorded address of the machine that runs as this node.
 pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     let key = node.to_string();

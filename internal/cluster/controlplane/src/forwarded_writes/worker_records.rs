@@ -6,8 +6,7 @@
 
 use jaco_state::{Command, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WRITES, View};
 use jaco_types::{
-    Deployment, DeploymentName, Endpoint, Kind, Node, PairRequest, ReplicaDesired, ReplicaObserved, ReplicatedVolume,
-    Subnet, VolumeCopy, VolumeTransfer,
+    Endpoint, Kind, Node, PairRequest, ReplicaDesired, ReplicaObserved, ReplicatedVolume, Subnet, VolumeCopy,
 };
 
 use super::Change;
@@ -127,22 +126,7 @@ fn is_plausible(view: &View, worker: &Node, copy: &VolumeCopy) -> bool {
             || view.services_on(worker).any(|found| is_owner(&found.revision.deployment, found.name))
             || (copy.writers.is_empty() && observed.any(|replica| is_owner(&replica.deployment, &replica.service)));
     }
-    if before.is_some() {
-        return true;
-    }
-    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-    let services = specs.flat_map(|spec| spec.services.iter().map(move |(name, service)| (spec, name, service)));
-    let users = services.filter(|(spec, name, _)| view.has_data_in(spec, name, &copy.volume));
-    let verdicts = users.map(|(.., service)| service.node_rules.unmet_by(worker).is_none());
-    has_worked_for(view, worker, &copy.deployment) && verdicts.reduce(|a, b| a || b).unwrap_or(true)
-}
-
-/// Whether a worker has had a reason to create a volume of this deployment, which then becomes part of its backups.
-fn has_worked_for(view: &View, worker: &Node, deployment: &DeploymentName) -> bool {
-    view.on_node::<ReplicaDesired>(worker.id).any(|replica| replica.deployment == *deployment)
-        || view.on_node::<ReplicaObserved>(worker.id).any(|replica| replica.deployment == *deployment)
-        || view.on_node::<VolumeCopy>(worker.id).any(|copy| copy.deployment == *deployment)
-        || view.list::<VolumeTransfer>().any(|own| own.destination == worker.id && own.deployments.contains(deployment))
+    before.is_some() || view.may_have_copy(worker, copy)
 }
 
 /// Whether a replicated volume stays on the nodes that it has, or that the leader has chosen.

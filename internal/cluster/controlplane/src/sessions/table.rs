@@ -135,6 +135,18 @@ struct Session {
     responses: mpsc::Sender<v1::SessionResponse>,
 }
 
+/// Returns the response that sends a node's session to the leader, if this node knows one.
+pub fn not_leader(store: &dyn Store) -> v1::SessionResponse {
+    let leader = match store.leadership() {
+        Leadership::Follower { leader } => leader,
+        Leadership::Leader { .. } => None,
+    };
+    let view = store.view();
+    let record = leader.and_then(|leader| view.get::<Node>(&leader.to_string()));
+    let address = record.map(|node| node.cluster_address.clone()).unwrap_or_default();
+    response(Response::NotLeader(v1::NotLeader { leader: leader.map(|leader| leader.0), address }))
+}
+
 impl SessionTable {
     /// Creates an empty table.
     pub fn new(options: SessionTableOptions) -> Self {
@@ -258,14 +270,7 @@ impl SessionTable {
     }
 
     fn not_leader(&self) -> v1::SessionResponse {
-        let leader = match self.inner.store.leadership() {
-            Leadership::Follower { leader } => leader,
-            Leadership::Leader { .. } => None,
-        };
-        let view = self.inner.store.view();
-        let record = leader.and_then(|leader| view.get::<Node>(&leader.to_string()));
-        let address = record.map(|node| node.cluster_address.clone()).unwrap_or_default();
-        response(Response::NotLeader(v1::NotLeader { leader: leader.map(|leader| leader.0), address }))
+        not_leader(&*self.inner.store)
     }
 
     fn heartbeat(&self, session: &Session, heartbeat: &v1::Heartbeat) -> Result<(), v1::SessionResponse> {

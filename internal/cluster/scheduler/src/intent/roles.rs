@@ -91,10 +91,11 @@ pub fn finish_demotion(view: &View, term: u64, node: &Node) -> Transaction {
 
 fn replace(transaction: &mut Transaction, view: &View, before: &Node, after: Node) {
     let key = before.key();
-    // The node keeps its sequence number with the store of its role, and starts the other role with an empty store.
-    if let Some(mark) = view.get::<NodeMark>(&key).filter(|_| before.role != after.role) {
+    // The node starts its new role with an empty log, so what it has acknowledged until now no longer counts.
+    if before.role != after.role {
+        let (mark, data_waits) = view.get::<NodeMark>(&key).map(|own| (own.mark, own.data_waits)).unwrap_or_default();
         transaction.check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key));
-        transaction.put(NodeMark { data_waits: mark.data_waits, ..NodeMark::initial(before.id) });
+        transaction.put(NodeMark { mark, data_waits, ..NodeMark::initial(before.id) });
     }
     transaction.check_unchanged::<Node>(&key, view.version::<Node>(&key)).put(after);
 }

@@ -59,14 +59,14 @@ impl CallingNode {
 /// the node was removed.
 pub(super) struct RaftSender {
     pub(super) node: CallingNode,
-    /// Whether another node has confirmed the sender, in which case it may be missing from the store.
+    /// Whether another node has confirmed the sender, in which case the store may lack it, or its promotion.
     is_confirmed: bool,
 }
 
 impl RaftSender {
     pub(super) fn is_accepted(&self, view: &View) -> bool {
         match self.node.check(view) {
-            Ok(()) => self.node.role(view) == NodeRole::Manager,
+            Ok(()) => self.is_confirmed || self.node.role(view) == NodeRole::Manager,
             Err(error) => self.is_confirmed && error.code == ErrorCode::NodeUnknown,
         }
     }
@@ -76,17 +76,25 @@ impl InternalApi {
     /// Checks that the calling node may make this call, before the body is read.
     pub(crate) async fn authorize(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
         let node = CallingNode::of(extensions)?;
+        let is_raft = matches!(path, "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream");
+        let is_session = path == "/jaco.v1.Internal/Session";
+        // A worker only names the leader, also to the nodes outside its assignment.
+        if is_session && self.role() == NodeRole::Worker {
+            return Ok(());
+        }
         let is_unknown = node.check(&self.store.view()).is_err_and(|error| error.code == ErrorCode::NodeUnknown);
         if is_unknown && self.role() == NodeRole::Worker {
             // The update that introduces the caller may still be on its way. Without a leader, the check below fails.
             drop(self.store.linearizable_view().await);
         }
-        permissions::check(path, node.role(&self.store.view()), self.role()).map_err(|error| to_status(&error))?;
-        match path {
-            "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream" => self.sender(extensions).await.map(drop),
-            "/jaco.v1.Internal/Session" => self.member_or_removed_node(extensions).map(drop),
-            _ => self.member_node(extensions).map(drop),
+        // A lagging manager learns of a promotion only through Raft, possibly from the promoted node itself.
+        let may_be_promoted = is_raft && node.certified_role == NodeRole::Manager;
+        let role = if may_be_promoted { NodeRole::Manager } else { node.role(&self.store.view()) };
+        permissions::check(path, role, self.role()).map_err(|error| to_status(&error))?;
+        if is_raft {
+            return self.sender(extensions).await.map(drop);
         }
+        if is_session { self.member_or_removed_node(extensions) } else { self.member_node(extensions) }.map(drop)
     }
 
     /// Returns the calling node, if it belongs to the cluster.
@@ -113,13 +121,15 @@ impl InternalApi {
         }
     }
 
-    /// Authenticates the sender of a Raft message. This node's store may lag, so it asks other nodes to confirm an
-    /// unknown sender.
+    /// Authenticates the sender of a Raft message. This node's store may lag, so it asks other nodes to confirm a
+    /// sender that it does not know as a manager.
     pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<RaftSender, Status> {
         let node = CallingNode::of(extensions)?;
-        let checked = node.check(&self.store.view());
+        let view = self.store.view();
+        let is_member = || permissions::check("Peer", node.role(&view), NodeRole::Manager);
+        let checked = node.check(&view).and_then(|()| is_member());
         let Err(error) = checked else { return Ok(RaftSender { node, is_confirmed: false }) };
-        let is_unknown = error.code == ErrorCode::NodeUnknown;
+        let is_unknown = matches!(error.code, ErrorCode::NodeUnknown | ErrorCode::PermissionDenied);
         // Boxed, because it would otherwise increase the size of every call's future.
         if is_unknown && Box::pin(self.raft()?.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
             return Ok(RaftSender { node, is_confirmed: true });

@@ -67,6 +67,11 @@ impl Internal for InternalApi {
     type SessionStream = ResponseStream<v1::SessionResponse>;
 
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> RpcResult<Self::SessionStream> {
+        // A node that was offline during a demotion may know no other manager.
+        if self.role() == jaco_types::NodeRole::Worker {
+            let response = jaco_controlplane::not_leader(&*self.store);
+            return Ok(Response::new(Box::pin(futures_util::stream::iter([Ok(response)]))));
+        }
         let node = self.member_or_removed_node(request.extensions())?;
         Ok(Response::new(Box::pin(self.sessions()?.serve(node, messages(request)).map(Ok))))
     }

@@ -34,7 +34,7 @@ const CALLS: &[(&str, Roles, Roles)] = &[
     ("CommitMove", Workers, Managers),
     ("CompleteLogin", Managers, Managers),
     ("ComposeVolumes", Managers, All),
-    ("ConfirmNode", Managers, Managers),
+    ("ConfirmNode", Managers, All),
     ("CopyLogs", All, Managers),
     ("Diagnose", Managers, All),
     ("Exec", Managers, All),
@@ -67,7 +67,7 @@ const CALLS: &[(&str, Roles, Roles)] = &[
     ("RunBackupTask", Managers, Managers),
     ("SearchLogs", Managers, All),
     ("ServeRepository", Managers, Managers),
-    ("Session", All, Managers),
+    ("Session", All, All),
     ("SetLogLevel", Managers, All),
     ("SignNodeCert", All, Managers),
     ("TryConnection", Managers, All),
@@ -112,6 +112,6 @@ mod tests {
         };
         let to_managers = "Assignment ChangeAddresses CommitMove CopyLogs Propose ReadBlob ReadImageBlob ReadIndex \
                            ReceiveVolume ReportUpgrade Session SignNodeCert Withdraw";
-        assert_eq!([allowed(Manager), allowed(Worker)], [to_managers, "ReceiveVolume Withdraw"]);
+        assert_eq!([allowed(Manager), allowed(Worker)], [to_managers, "ReceiveVolume Session Withdraw"]);
     }
 }

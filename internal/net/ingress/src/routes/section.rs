@@ -140,7 +140,9 @@ pub(super) fn section<'a>(
                 port,
                 protocol,
                 may_sleep: scales_to_zero,
-                is_gateway: view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
+                // A worker has no gateway, because it has no tokens.
+                is_gateway: view.worker(nodes.local_node).is_none()
+                    && view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
                 is_starting: (scales_to_zero || starting.contains(&key)) && !candidates.contains_key(&key),
                 endpoints: endpoints(view, &candidates, recipients, protocol),
             });

@@ -241,6 +241,8 @@ impl Files {
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
         let generation = if state_file.is_from_compose { VolumeCopy::COMPOSE_IMPORT_GENERATION } else { 0 };
-        Some(VolumeCopy { state, is_written: true, generation, seed: state_file.blob, ..copy })
+        // A worker that has rejoined may have volumes that the leader would not let it record.
+        let is_permitted = view.worker(self.node).is_none_or(|worker| view.may_have_copy(worker, &copy));
+        is_permitted.then_some(VolumeCopy { state, is_written: true, generation, seed: state_file.blob, ..copy })
     }
 }
