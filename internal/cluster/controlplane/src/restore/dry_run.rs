@@ -5,7 +5,7 @@ use std::path::Path;
 
 use jaco_consensus::{read_state, write_state};
 use jaco_identity::{RecoveryKey, load_node_id};
-use jaco_types::{Node, UserError};
+use jaco_types::UserError;
 
 use super::Restore;
 use crate::backup::{Backup, ReaderVersion, read_backup};
@@ -26,8 +26,7 @@ pub fn dry_run_restore(
 ) -> Result<Backup, UserError> {
     let backup = read_backup(&mut file, reader).map_err(|error| error.user_error())?;
     let view = backup.machine.view();
-    let node =
-        view.list::<Node>().next().cloned().ok_or_else(|| Step::ReadBackup.failed("the backup contains no node"))?;
+    let node = view.managers().next().cloned().ok_or_else(|| Step::ReadBackup.failed("the backup contains no node"))?;
     let id = match recovery_key {
         Some(recovery_key) => {
             file.rewind().map_err(|error| Step::ReadBackup.failed(error))?;

@@ -96,3 +96,17 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
     let opened = ReplicatedStore::open(Options { incarnation: Some(1), ..Options::new(dir.path(), old.node.id) }).await;
     assert!(opened.is_err());
 }
+
+#[test]
+fn a_backup_is_verified_although_its_first_node_is_a_worker() {
+    let (mut founded, dir) = (Founded::new(2, "a"), tempfile::tempdir().unwrap());
+    let mut join = Transaction::new("test");
+    join.put(jaco_types::Node { role: jaco_types::NodeRole::Worker, ..jaco_testkit::ready_node(1, "b").node });
+    founded.commit(join);
+    let origin = crate::BackupOrigin { version: "0.0.1".into(), leader: "a".into(), now_ms: crate::testing::NOW_MS };
+    let mut backup = Vec::new();
+    crate::write_backup(&founded.view(), &origin, None, &mut backup).unwrap();
+    let reader = crate::ReaderVersion { version: "0.0.1", feature_level: jaco_consensus::FEATURE_LEVEL };
+    let data_dir = dir.path().join("data");
+    crate::dry_run_restore(std::io::Cursor::new(backup), reader, Some(&founded.recovery), &data_dir).unwrap();
+}
