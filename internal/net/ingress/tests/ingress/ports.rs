@@ -359,10 +359,11 @@ async fn a_port_that_the_kernel_forwards_is_served_on_loopback_and_still_detects
 async fn only_a_proxied_port_leaves_ipv6_to_another_process() {
     let mut replicas = JoinSet::new();
     let replica = counting(&mut replicas).await;
-    let Ok(other_process) = TcpListener::bind("[::1]:0").await else {
+    // A port that the kernel chooses for IPv6 may be in use on IPv4.
+    let port = free_port();
+    let Ok(_other_process) = TcpListener::bind(("::1", port)).await else {
         return println!("SKIPPED only_a_proxied_port_leaves_ipv6_to_another_process: there is no IPv6");
     };
-    let port = other_process.local_addr().unwrap().port();
     let ingress = Ingress::start(Options { port_address: "::".parse().unwrap(), ..options() }).unwrap();
     let mut table = port_table(Protocol::Tcp, port, &[replica]);
     ingress.apply(&table);
