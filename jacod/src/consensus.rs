@@ -47,6 +47,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
         feature_level: config.feature_level,
         created_at_ms: 0,
         ipam_pool: config.ipam_pool,
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: config.mesh_cidr,
         node_down_after_ms: as_millis(config.node_down_after),
         serves_ipv6: config.feature_level >= ClusterMeta::IPV6_LEVEL,

@@ -222,6 +222,7 @@ fn store(view: &View) -> Value {
             "feature_level": cluster.feature_level,
             "created_at_ms": cluster.created_at_ms,
             "ipam_pool": cluster.ipam_pool.to_string(),
+            "extra_ipam_pools": cluster.extra_ipam_pools,
             "mesh_cidr": cluster.mesh_cidr.to_string(),
             "node_down_after_ms": cluster.node_down_after_ms,
         })

@@ -17,7 +17,7 @@ fn is_in_cluster(view: &View, host: &str) -> bool {
     let is_internal = view
         .cluster()
         .zip(address)
-        .is_some_and(|(cluster, address)| cluster.ipam_pool.contains(&address) || cluster.mesh_cidr.contains(&address));
+        .is_some_and(|(cluster, address)| cluster.ranges().any(|range| range.contains(&address)));
     let is_node = |node: &Node| {
         [node.address.as_str(), node.hostname.as_str()].iter().any(|name| name.eq_ignore_ascii_case(host))
             || address.is_some_and(|address| node.public_addresses.contains(&address))

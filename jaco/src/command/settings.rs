@@ -29,6 +29,7 @@ Keys (an empty value restores the default):
   dashboard_domain=NAME          domain that serves the dashboard
   dashboard_tls=MODE             dashboard certificate: auto, internal or off
   dashboard_api=true|false       also serve the HTTP API on that domain
+  extra_ipam_pools=RANGE,...     address pools in addition to ipam_pool
   node_down_after=DURATION       node heartbeat timeout, 5s to 10m";
 
 /// Arguments of `cluster set`.

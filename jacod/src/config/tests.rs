@@ -174,6 +174,7 @@ fn cluster(config: &Config) -> jaco_types::ClusterMeta {
         feature_level: 1,
         created_at_ms: 0,
         ipam_pool: config.ipam_pool,
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: config.mesh_cidr,
         node_down_after_ms: 30_000,
         serves_ipv6: false,

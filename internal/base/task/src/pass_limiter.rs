@@ -14,6 +14,7 @@ const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(500);
 /// do the cost of a pass and the number of changes.
 #[derive(Debug, Clone)]
 pub struct PassLimiter {
+    interval_per_replica: Duration,
     max_interval: Duration,
     /// When the bucket is full again.
     refilled_at: Instant,
@@ -25,12 +26,18 @@ impl PassLimiter {
 
     /// Creates a limiter that delays no pass by more than `max_interval`, however large the cluster is.
     pub fn new(max_interval: Duration) -> Self {
-        PassLimiter { max_interval, refilled_at: Instant::now() }
+        PassLimiter { interval_per_replica: INTERVAL_PER_REPLICA, max_interval, refilled_at: Instant::now() }
+    }
+
+    /// Creates a limiter for work that would otherwise keep a core busy while thousands of replicas change. It delays a
+    /// pass by up to 0.1 s for each 1,000 replicas, and at most 2 s.
+    pub fn for_large_clusters() -> Self {
+        PassLimiter { interval_per_replica: INTERVAL_PER_REPLICA / 5, ..PassLimiter::new(Duration::from_secs(2)) }
     }
 
     /// Returns the maximum delay of a pass over this many replicas.
     pub fn interval(&self, replicas: usize) -> Duration {
-        INTERVAL_PER_REPLICA.saturating_mul(u32::try_from(replicas).unwrap_or(u32::MAX)).min(self.max_interval)
+        self.interval_per_replica.saturating_mul(u32::try_from(replicas).unwrap_or(u32::MAX)).min(self.max_interval)
     }
 
     /// Waits until a pass over this many replicas may start.

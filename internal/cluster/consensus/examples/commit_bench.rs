@@ -150,6 +150,7 @@ fn meta() -> ClusterMeta {
         feature_level: 1,
         created_at_ms: 0,
         ipam_pool: "10.64.0.0/10".parse().expect("a network"),
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: "10.63.0.0/16".parse().expect("a network"),
         node_down_after_ms: 10_000,
         serves_ipv6: false,

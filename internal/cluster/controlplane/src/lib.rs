@@ -47,11 +47,11 @@ pub use enrollment::{Enrollment, JoinRequest, Joined};
 pub use forwarded_writes::ClusterWrites;
 pub use jaco_scheduler::intent::{
     AbandonedCopy, AllowedBinds, CopyChoice, ImageConfigs, Lookups, NOT_BUILT, NewToken, NodeUpdate, PinMode,
-    RolloutCommand, VolumeMove, adjust_role_constraints, authorize_exec, authorize_host_access, authorize_image_names,
-    authorize_scope, authorize_unpinned_images, changed_images, check_projects_level, check_volumes_not_abandoned,
-    data_nodes, delete_pushes, drop_unsupported_restarts, find_node, forbidden_repositories, image_changes,
-    is_awaited_by, is_port_skipped, needs_copy, one_off_node, protect_used_paths, push_image, remove_image,
-    validate_push,
+    PoolError, RolloutCommand, VolumeMove, adjust_role_constraints, authorize_exec, authorize_host_access,
+    authorize_image_names, authorize_scope, authorize_unpinned_images, changed_images, check_projects_level,
+    check_volumes_not_abandoned, data_nodes, delete_pushes, drop_unsupported_restarts, extra_pools, find_node,
+    forbidden_repositories, image_changes, is_awaited_by, is_port_skipped, needs_copy, one_off_node,
+    protect_used_paths, push_image, remove_image, validate_push,
 };
 pub use jaco_scheduler::previews::{clean_up_previews, confine as confine_preview};
 pub use jaco_scheduler::{

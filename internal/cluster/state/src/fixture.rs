@@ -32,6 +32,7 @@ pub(crate) fn cluster(incarnation: u64) -> ClusterMeta {
         feature_level: 1,
         created_at_ms: 1_000,
         ipam_pool: "10.244.0.0/16".parse().unwrap(),
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: "10.245.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
         serves_ipv6: false,

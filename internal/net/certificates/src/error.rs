@@ -128,6 +128,10 @@ pub(crate) enum SettingProblem {
     InvalidDomain,
     #[error("this setting cannot be changed after `jaco cluster init`")]
     Immutable,
+    #[error("this setting cannot be changed after `jaco cluster init`; to add a pool, set extra_ipam_pools")]
+    ImmutablePool,
+    #[error(transparent)]
+    InvalidPools(jaco_controlplane::PoolError),
     #[error(
         "unknown cluster setting; `jaco cluster settings` lists the cluster settings, and all other settings are in \
          each node's jacod.yaml"

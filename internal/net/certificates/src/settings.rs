@@ -31,6 +31,7 @@ pub fn settings_of(cluster: &ClusterMeta, acme: &AcmeSettings) -> BTreeMap<&'sta
         ("acme_enabled", acme.enabled.to_string()),
         ("acme_profile", acme.profile.clone()),
         ("acme_skip_staging", acme.skip_staging.to_string()),
+        ("extra_ipam_pools", jaco_types::ranges::join(cluster.extra_ipam_pools.iter().copied())),
         ("node_down_after", humantime::format_duration(cluster.node_down_after()).to_string()),
     ])
 }
@@ -77,6 +78,9 @@ pub(crate) fn set(
     for (key, value) in values {
         if key.starts_with(dashboard_site::PREFIX) {
             dashboard_site::set_one(&mut site, key, value.reveal()).map_err(|problem| problem.for_key(key))?;
+        } else if key == "extra_ipam_pools" {
+            let pools = jaco_controlplane::extra_pools(view, &cluster, value.reveal());
+            cluster.extra_ipam_pools = pools.map_err(|error| SettingProblem::InvalidPools(error).for_key(key))?;
         } else {
             set_one(&mut cluster, &mut acme, keyring, key, value.reveal())?;
         }
@@ -124,7 +128,8 @@ fn set_one(
             cluster.node_down_after_ms =
                 timeout.ok_or_else(|| SettingProblem::TimeoutOutOfRange.for_key(key))?.as_millis() as u64;
         }
-        "ipam_pool" | "mesh_cidr" => return Err(SettingProblem::Immutable.for_key(key)),
+        "ipam_pool" => return Err(SettingProblem::ImmutablePool.for_key(key)),
+        "mesh_cidr" => return Err(SettingProblem::Immutable.for_key(key)),
         _ => return Err(SettingProblem::UnknownKey.for_key(key)),
     }
     Ok(())

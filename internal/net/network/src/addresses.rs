@@ -1,6 +1,6 @@
 //! Builds the transactions that allocate and free a node's address ranges. Does no I/O.
 //!
-//! The *pool* (`ipam_pool`) is the range of all container addresses. A *block* is a part of the pool that one node owns
+//! The *pools* are the ranges of all container addresses. A *block* is a part of a pool that one node owns
 //! and divides into subnets, one per network. A node allocates another block when its blocks are full, and frees a
 //! block together with its last subnet.
 //!
@@ -40,11 +40,11 @@ pub(crate) struct Addresses<'a> {
 
 impl<'a> Addresses<'a> {
     pub(crate) fn new(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local_routes: &[Ipv4Net]) -> Self {
-        let peers = view.list::<MeshPeer>().filter(|peer| peer.node != node && is_member(view, peer.node));
+        let peers = view.list::<MeshPeer>().filter(|peer| !peer.host_routes.is_empty());
+        let peers = peers.filter(|peer| peer.node != node && is_member(view, peer.node));
         let routes = peers.flat_map(|peer| &peer.host_routes).chain(local_routes).copied();
-        let host_routes = routes
-            .filter(|route| is_strict_subnet(*route, cluster.ipam_pool) || is_strict_subnet(*route, cluster.mesh_cidr))
-            .collect();
+        let host_routes =
+            routes.filter(|route| cluster.ranges().any(|range| is_strict_subnet(*route, range))).collect();
         Addresses { view, cluster, node, host_routes }
     }
 
@@ -85,8 +85,7 @@ impl<'a> Addresses<'a> {
         avoid: &[Ipv4Net],
     ) -> Result<Option<Transaction>, AddressError> {
         let recorded = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
-        let recorded_in_pool =
-            recorded.map(|recorded| recorded.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
+        let recorded_in_pool = recorded.map(|recorded| recorded.cidr).filter(|cidr| self.cluster.is_in_pool(*cidr));
         let Some(cidr) = self.choose_range(spec, recorded_in_pool, avoid) else {
             return match recorded {
                 Some(recorded) if recorded_in_pool.is_some() => Ok(self.keep_range(recorded, spec)),
@@ -210,9 +209,14 @@ impl<'a> Addresses<'a> {
 
     /// Returns the lowest free subnet in a block that this node owns, or else in a block that it can allocate.
     fn first_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
-        let used: BTreeSet<Ipv4Net> = self.subnets().map(|subnet| subnet.cidr).collect();
+        // Only this node has subnets in the blocks that it may use, so the cost does not grow with the cluster.
+        let used: BTreeSet<Ipv4Net> = match self.cluster.has_mesh() {
+            true => self.view.on_node::<Subnet>(self.node).map(|subnet| subnet.cidr).collect(),
+            false => self.subnets_in(Ipv4Net::default()).map(|subnet| subnet.cidr).collect(),
+        };
         let local_blocks = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
-        let ranges = local_blocks.chain(self.preferred_blocks()).chain([self.cluster.ipam_pool]);
+        let preferred = std::iter::once_with(|| self.preferred_blocks()).flatten();
+        let ranges = local_blocks.chain(preferred).chain(self.cluster.pools());
         let mut candidates = ranges.filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
         candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
     }
@@ -224,7 +228,7 @@ impl<'a> Addresses<'a> {
             return Vec::new();
         }
         let nodes_before = self.view.list::<Node>().filter(|node| node.id < self.node).count();
-        let blocks = self.cluster.ipam_pool.subnets(AddressBlock::PREFIX).into_iter().flatten();
+        let blocks = self.cluster.pools().flat_map(|pool| pool.subnets(AddressBlock::PREFIX)).flatten();
         blocks.skip(nodes_before).step_by(self.view.count::<Node>().max(1)).collect()
     }
 
@@ -232,18 +236,17 @@ impl<'a> Addresses<'a> {
     fn may_use(&self, cidr: Ipv4Net) -> bool {
         let block = AddressBlock::containing(cidr);
         // In a cluster that predates the mesh, one block can contain subnets of different nodes.
-        let is_unshared = || !self.subnets().any(|subnet| subnet.node != self.node && block.contains(&subnet.cidr));
+        let is_unshared = || self.subnets_in(block).all(|subnet| subnet.node == self.node);
         let may_own_block = || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node);
-        !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_own_block())
+        self.cluster.is_in_pool(cidr) && !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_own_block())
     }
 
     fn is_routed(&self, range: Ipv4Net) -> bool {
         self.host_routes.iter().any(|route| overlap(*route, range))
     }
 
-    fn subnets(&self) -> impl Iterator<Item = &Subnet> {
-        let members: BTreeSet<NodeId> = self.view.list::<Node>().map(|node| node.id).collect();
-        self.view.list::<Subnet>().filter(move |subnet| members.contains(&subnet.node))
+    fn subnets_in(&self, range: Ipv4Net) -> impl Iterator<Item = &Subnet> {
+        self.view.list::<Subnet>().filter(move |own| range.contains(&own.cidr) && is_member(self.view, own.node))
     }
 
     fn owner_of(&self, block: Ipv4Net) -> Option<NodeId> {
@@ -265,7 +268,11 @@ impl<'a> Addresses<'a> {
 
     fn exhausted_error(&self, scope: &NetworkScope) -> AddressError {
         let host_routes = self.host_routes.iter().copied().collect();
-        AddressError::PoolExhausted { pool: self.cluster.ipam_pool, scope: scope.clone(), host_routes }
+        AddressError::PoolExhausted {
+            pool: jaco_types::ranges::join(self.cluster.pools()),
+            scope: scope.clone(),
+            host_routes,
+        }
     }
 }
 

@@ -232,9 +232,13 @@ impl Bridges {
     ) -> Result<(), NetworkError> {
         let Some(range) = spec.ipv6 else { return Ok(()) };
         let is_whole = spec.fixed.is_some() && range != Ipv6Range::DEFAULT;
-        let wanted =
-            if is_whole { range.0 } else { range.subnet(spec.fixed.map_or(cluster.ipam_pool, |own| own.subnet)) };
-        let has_it = |own: Ipv6Net| if is_whole { own == wanted } else { wanted.contains(&own) };
+        let wanted = match spec.fixed {
+            Some(_) if is_whole => vec![range.0],
+            Some(fixed) => vec![range.subnet(fixed.subnet)],
+            None => cluster.pools().map(|pool| range.subnet(pool)).collect(),
+        };
+        let has_it =
+            |own: Ipv6Net| if is_whole { own == range.0 } else { wanted.iter().any(|wanted| wanted.contains(&own)) };
         if found.and_then(|found| found.ipv6_subnet).is_some_and(has_it) {
             return Ok(());
         }
@@ -243,13 +247,14 @@ impl Bridges {
             let Some(taken) = other.ipv6_subnet else { continue };
             // Derived subnets are disjoint, because their IPv4 subnets are.
             let are_derived = !is_whole && other.subnet.is_some_and(|ipv4| range.subnet(ipv4) == taken);
-            if !are_derived && (taken.contains(&wanted) || wanted.contains(&taken)) {
+            if !are_derived && wanted.iter().any(|wanted| taken.contains(wanted) || wanted.contains(&taken)) {
                 let text = format!("Docker network {} has {taken}; remove it, or choose another subnet", other.name);
                 return Err(failed(std::io::Error::other(text)).into());
             }
         }
         if self.uses_host_engine {
-            crate::ipv6::prepare_host(&self.shared.options.data_dir, wanted).map_err(failed)?;
+            let prepare = |range| crate::ipv6::prepare_host(&self.shared.options.data_dir, range);
+            wanted.into_iter().try_for_each(prepare).map_err(failed)?;
         }
         Ok(())
     }

@@ -21,11 +21,11 @@ pub(crate) enum AddressError {
     #[error("no free address left in mesh_cidr {0}; remove a node")]
     MeshExhausted(Ipv4Net),
     #[error(
-        "address pool {pool} has no free subnet for network {scope}{}; delete deployments, or create a cluster with \
-         a larger ipam_pool",
+        "address pool {pool} has no free subnet for network {scope}{}; delete deployments, or add a pool with \
+         `jaco cluster set extra_ipam_pools=RANGE`",
         routed_elsewhere(.host_routes)
     )]
-    PoolExhausted { pool: Ipv4Net, scope: NetworkScope, host_routes: Vec<Ipv4Net> },
+    PoolExhausted { pool: String, scope: NetworkScope, host_routes: Vec<Ipv4Net> },
 }
 
 fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {

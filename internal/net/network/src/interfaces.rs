@@ -30,18 +30,13 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
         IpNet::V4(range) => Some(range),
         IpNet::V6(_) => None,
     };
-    let collides =
-        |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
+    let collides = |range: &Ipv4Net| cluster.ranges().any(|own| ranges::overlap(*range, own));
     let routes = socket.routes()?;
     let main_table = routes.foreign.iter().filter(|route| route.to.addr().is_ipv4() && !is_via_bridge(&socket, route));
     let main_table = main_table.filter_map(|route| ipv4(route.to));
     // Ignore a Tailscale route that is wider than a cluster range, because JACO's own routes in Tailscale's table take
     // precedence over it.
-    let is_wider = |range: &Ipv4Net| {
-        [cluster.ipam_pool, cluster.mesh_cidr]
-            .iter()
-            .any(|cluster_range| range != cluster_range && range.contains(cluster_range))
-    };
+    let is_wider = |range: &Ipv4Net| cluster.ranges().any(|own| ranges::is_strict_subnet(own, *range));
     let all = main_table.chain(routes.tailscale.iter().copied().filter_map(ipv4).filter(|range| !is_wider(range)));
     // Ignore /0 and /1 routes: many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));

@@ -70,7 +70,7 @@ pub(crate) fn render(
     let routes = local
         .containers()
         .filter_map(|container| Some((container.instance.clone()?, input.container_routes(container)?)));
-    let ipv4_ranges = [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied());
+    let ipv4_ranges = cluster.ranges().chain(input.fixed.keys().copied());
     DesiredNetwork {
         mesh: input.mesh(),
         unreachable: ipv4_ranges.map(IpNet::V4).chain(policy.ipv6_ranges.iter().copied().map(IpNet::V6)).collect(),
@@ -109,19 +109,21 @@ struct Input<'a> {
     scopes: BTreeMap<&'a NetworkScope, ScopeSubnets<'a>>,
     /// The static subnets from compose files, each with the node that serves it.
     fixed: BTreeMap<Ipv4Net, NodeId>,
+    /// The parts of the cluster's ranges that this host routes elsewhere.
+    holes: Vec<Ipv4Net>,
 }
 
 impl<'a> Input<'a> {
     fn read(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local: &'a LocalState) -> Self {
-        let subnets = view.list::<Subnet>().filter(|subnet| is_member(view, subnet.node));
-        let (in_pool, mut fixed): (Vec<_>, Vec<_>) =
-            subnets.partition(|subnet| cluster.ipam_pool.contains(&subnet.cidr));
+        let is_fixed = |subnet: &&Subnet| !cluster.is_in_pool(subnet.cidr);
+        let mut fixed = Vec::from_iter(view.list().filter(is_fixed).filter(|subnet| is_member(view, subnet.node)));
         let own = view.on_node::<Subnet>(node);
         let mut scopes: BTreeMap<_, _> = own
             .map(|own| (&own.scope, ScopeSubnets { local: own, remote: Vec::new(), remote_ipv6: BTreeMap::new() }))
             .collect();
-        for subnet in in_pool.iter().filter(|subnet| subnet.node != node) {
-            if let Some(scope) = scopes.get_mut(&subnet.scope) {
+        let is_remote = |subnet: &&Subnet| subnet.node != node && !is_fixed(subnet) && is_member(view, subnet.node);
+        for (network, scope) in &mut scopes {
+            for subnet in view.subnets_of(network).filter(is_remote) {
                 scope.remote.push(subnet.cidr);
                 // The ranges differ until both nodes have followed a change of the network.
                 let range = subnet.ipv6.filter(|_| subnet.ipv6 == scope.local.ipv6);
@@ -134,34 +136,28 @@ impl<'a> Input<'a> {
         // the traffic: a responsive node wins, and then the newer record.
         fixed.sort_by_cached_key(|subnet| (!is_unresponsive(view, subnet.node), view.version::<Subnet>(&subnet.key())));
         let fixed = fixed.into_iter().map(|subnet| (subnet.cidr, subnet.node)).collect();
-        Input { view, cluster, node, local, scopes, fixed }
+        let is_hole = |route: &Ipv4Net| cluster.ranges().any(|range| is_strict_subnet(*route, range));
+        let holes = local.host_routes.iter().copied().filter(is_hole).collect();
+        Input { view, cluster, node, local, scopes, fixed, holes }
     }
 
     /// Returns the ranges that the firewall protects, excluding any of the host's networks inside the pool.
     fn cluster_ranges(&self) -> Vec<Ipv4Net> {
-        let holes: Vec<Ipv4Net> = self.holes().collect();
-        let mut cluster_ranges =
-            [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
+        let mut cluster_ranges = Vec::from_iter(self.cluster.ranges().flat_map(|range| without(range, &self.holes)));
         cluster_ranges.extend(self.fixed.keys());
         Ipv4Net::aggregate(&cluster_ranges)
     }
 
     /// Returns the IPv6 ranges in which this node's networks have subnets, on any node.
     fn ipv6_ranges(&self) -> Vec<Ipv6Net> {
-        let pool = self.cluster.ipam_pool;
-        let ranges = self.scopes.values().filter_map(|ScopeSubnets { local, .. }| match pool.contains(&local.cidr) {
-            true => local.ipv6.map(|range| range.subnet(pool)),
-            false => local.ipv6_cidr(),
-        });
-        Ipv6Net::aggregate(&ranges.collect())
-    }
-
-    /// Returns the parts of the cluster's ranges that this host routes elsewhere.
-    fn holes(&self) -> impl Iterator<Item = Ipv4Net> {
-        let routes = self.local.host_routes.iter().copied();
-        routes.filter(|route| {
-            is_strict_subnet(*route, self.cluster.ipam_pool) || is_strict_subnet(*route, self.cluster.mesh_cidr)
-        })
+        let mut ranges = Vec::new();
+        for ScopeSubnets { local, .. } in self.scopes.values() {
+            match local.ipv6.filter(|_| self.cluster.is_in_pool(local.cidr)) {
+                Some(range) => ranges.extend(self.cluster.pools().map(|pool| range.subnet(pool))),
+                None => ranges.extend(local.ipv6_cidr()),
+            }
+        }
+        Ipv6Net::aggregate(&ranges)
     }
 
     fn workers(&self) -> BTreeMap<Ipv4Addr, WorkerAccess> {
@@ -199,14 +195,13 @@ impl<'a> Input<'a> {
         // Add the subnets too: one from an older JACO version may be outside the node's address blocks until its node
         // replaces it.
         let subnets = self.view.on_node::<Subnet>(node).map(|subnet| subnet.cidr);
-        let is_in_no_block = |cidr: &Ipv4Net| {
-            self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::containing(*cidr))
-        };
+        let is_in_no_block =
+            |cidr: &Ipv4Net| self.cluster.is_in_pool(*cidr) && !ranges.contains(&AddressBlock::containing(*cidr));
         let extra_subnets: Vec<Ipv4Net> =
             subnets.filter(|cidr| is_in_no_block(cidr) || self.fixed.get(cidr) == Some(&node)).collect();
         ranges.extend(extra_subnets.into_iter().chain([record.address.into()]));
         // The host's own networks take precedence, even while the other node still has a subnet in one of them.
-        ranges.retain(|range| !self.holes().any(|hole| hole.contains(range)));
+        ranges.retain(|range| !self.holes.iter().any(|hole| hole.contains(range)));
         let ipv6_ranges = self.scopes.values().filter_map(|scope| scope.remote_ipv6.get(&node));
         let mtu = self.local.mtus.get(&node).copied().unwrap_or(MTU);
         Some(Peer {

@@ -1,7 +1,7 @@
 //! Creates and removes the sandbox bridges, one for each egress policy.
 //!
 //! No cluster traffic is routed to them, so this node chooses their subnets by itself. The subnets are not recorded in
-//! the cluster state, and are outside `ipam_pool`.
+//! the cluster state, and are outside the address pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,12 +16,6 @@ use crate::firewall::SandboxPolicy;
 use crate::interfaces::{host_routes, sandbox_bridge};
 use crate::shared::Shared;
 
-/// The ranges from which subnets are allocated, in order.
-const RANGES: [Ipv4Net; 3] = [
-    Ipv4Net::new_assert(Ipv4Addr::new(10, 242, 0, 0), 16),
-    Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 128, 0), 17),
-    Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 192, 0), 18),
-];
 /// A Linux bridge has at most 1,023 ports.
 const PREFIX: u8 = 22;
 /// Without this setting, packets between two ports of a bridge bypass the firewall.
@@ -99,7 +93,7 @@ async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str)
     let mut used = host_routes(cluster).map_err(SandboxError::Routes)?;
     used.extend(engine.all_networks().await?.iter().filter_map(|network| network.subnet));
     used.extend(view.list::<jaco_types::Subnet>().map(|subnet| subnet.cidr));
-    used.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
+    used.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain(cluster.ranges()));
     let subnet = free_subnet(&used).ok_or(SandboxError::NoFreeRange)?;
     let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
     // With `enable_icc` off, Docker enables bridge filtering and isolates the sandboxes from each other even without
@@ -113,7 +107,7 @@ async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str)
 }
 
 fn free_subnet(used: &[Ipv4Net]) -> Option<Ipv4Net> {
-    let mut subnets = RANGES.iter().flat_map(|range| range.subnets(PREFIX)).flatten();
+    let mut subnets = ranges::SANDBOX_RANGES.iter().flat_map(|range| range.subnets(PREFIX)).flatten();
     subnets.find(|subnet| !used.iter().any(|other| ranges::overlap(*subnet, *other)))
 }
 

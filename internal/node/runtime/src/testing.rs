@@ -117,6 +117,7 @@ pub(crate) fn cluster(id: &str, pool: &str) -> ClusterMeta {
         feature_level: 1,
         created_at_ms: 0,
         ipam_pool: pool.parse().unwrap(),
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: "10.243.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
         serves_ipv6: false,

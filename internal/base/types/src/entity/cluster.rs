@@ -28,6 +28,9 @@ pub struct ClusterMeta {
     pub created_at_ms: u64,
     /// The address pool from which container subnets are allocated.
     pub ipam_pool: Ipv4Net,
+    /// The address pools that were added later. See [`Self::pools`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub extra_ipam_pools: Vec<Ipv4Net>,
     /// The address range of the WireGuard mesh.
     pub mesh_cidr: Ipv4Net,
     /// How long a node may be unresponsive before it is marked down, in milliseconds.
@@ -119,6 +122,24 @@ impl ClusterMeta {
     pub const WORKERS_LEVEL: u32 = 8;
     /// The level from which the recovery key can be rotated.
     pub const RECOVERY_ROTATION_LEVEL: u32 = 8;
+    /// First feature level with [`Self::extra_ipam_pools`]. A lower-level node would not isolate their subnets.
+    pub const EXTRA_POOLS_LEVEL: u32 = 8;
+
+    /// Returns all address pools.
+    pub fn pools(&self) -> impl Iterator<Item = Ipv4Net> + Clone {
+        std::iter::once(self.ipam_pool).chain(self.extra_ipam_pools.iter().copied())
+    }
+
+    /// Returns all address pools, and the range of the mesh.
+    pub fn ranges(&self) -> impl Iterator<Item = Ipv4Net> + Clone {
+        self.pools().chain([self.mesh_cidr])
+    }
+
+    /// Whether one of the address pools contains a range or an address.
+    pub fn is_in_pool(&self, range: impl Into<Ipv4Net>) -> bool {
+        let range = range.into();
+        self.pools().any(|pool| pool.contains(&range))
+    }
 
     /// Whether every node supports [`Self::WORKERS_LEVEL`].
     pub fn has_workers(&self) -> bool {

@@ -39,6 +39,7 @@ pub(crate) fn meta() -> ClusterMeta {
         feature_level: 1,
         created_at_ms: 0,
         ipam_pool: "10.64.0.0/10".parse().unwrap(),
+        extra_ipam_pools: Vec::new(),
         mesh_cidr: "10.63.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
         serves_ipv6: false,

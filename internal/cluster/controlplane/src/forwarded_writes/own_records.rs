@@ -187,10 +187,8 @@ fn is_own_subnet(view: &View, sender: NodeId, change: &Change<'_>, all_changes: 
 }
 
 fn is_own_block(view: &View, sender: NodeId, change: &Change<'_>) -> bool {
-    let is_block = |cidr| {
-        AddressBlock::containing(cidr) == cidr
-            && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
-    };
+    let is_block =
+        |cidr| AddressBlock::containing(cidr) == cidr && view.cluster().is_some_and(|cluster| cluster.is_in_pool(cidr));
     let is_valid = match change.put::<AddressBlock>() {
         Some(block) => block.node == sender && is_block(block.cidr),
         None => change.is_delete,
@@ -224,7 +222,7 @@ fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
 /// deployment. This check is needed because every node routes the subnet to its owner.
 fn is_in_own_range(view: &View, subnet: &Subnet, all_changes: &[Change<'_>]) -> bool {
     let Some(cluster) = view.cluster() else { return false };
-    if cluster.ipam_pool.contains(&subnet.cidr) {
+    if cluster.is_in_pool(subnet.cidr) {
         let mut blocks = all_changes.iter().filter_map(|change| change.put::<AddressBlock>());
         return !cluster.has_mesh() || blocks.any(|block| block.cidr.contains(&subnet.cidr));
     }

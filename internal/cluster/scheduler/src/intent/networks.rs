@@ -111,7 +111,9 @@ fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
 /// external networks and the bridges of deleted or older deployments have no claims.
 fn check_bridge_names(view: &View, requested: impl Iterator<Item = NetworkScope>) -> Result<(), NetworkError> {
     let external = view.list::<ExternalNetwork>().map(|network| NetworkScope::external(&network.name));
-    let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
+    let mut with_subnets = Vec::from_iter(view.list::<Subnet>().map(|subnet| &subnet.scope));
+    with_subnets.dedup();
+    let known = with_subnets.into_iter().cloned().chain(external);
     let mut by_bridge: BTreeMap<String, NetworkScope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
     for scope in requested {
         let bridge = scope.bridge_name();
@@ -138,18 +140,26 @@ fn check_subnet(
     {
         return Ok(());
     }
-    let mut taken = vec![(cluster.ipam_pool, RangeOwner::Pool), (cluster.mesh_cidr, RangeOwner::Mesh)];
-    let claims = view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet && claim.owner != spec.name);
-    taken.extend(
+    let pools = cluster.pools().map(|pool| (pool, RangeOwner::Pool));
+    let is_foreign = |owner: &RangeOwner| !matches!(owner, RangeOwner::Deployment(name) if *name == spec.name);
+    let mut taken = pools.chain(used_ranges(view, cluster)).filter(|(_, owner)| is_foreign(owner));
+    let Some((range, owner)) = taken.find(|(range, _)| overlap(*range, subnet)) else { return Ok(()) };
+    Err(NetworkError::Overlap { network: key.clone(), subnet, range, owner })
+}
+
+/// Returns the ranges of the mesh, of the fixed subnets, and of the nodes' addresses and routes.
+pub(super) fn used_ranges(view: &View, cluster: &ClusterMeta) -> Vec<(Ipv4Net, RangeOwner)> {
+    let mut used = vec![(cluster.mesh_cidr, RangeOwner::Mesh)];
+    let claims = view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet);
+    used.extend(
         claims.filter_map(|claim| Some((claim.key.parse().ok()?, RangeOwner::Deployment(claim.owner.clone())))),
     );
     for node in view.list::<Node>() {
         let routes = view.on_node::<MeshPeer>(node.id).flat_map(|peer| peer.host_routes.iter().copied());
         let ranges = routes.chain(node.address.parse::<Ipv4Addr>().map(Ipv4Net::from));
-        taken.extend(ranges.map(|range| (range, RangeOwner::Host(node.hostname.clone()))));
+        used.extend(ranges.map(|range| (range, RangeOwner::Host(node.hostname.clone()))));
     }
-    let Some((range, owner)) = taken.into_iter().find(|(range, _)| overlap(*range, subnet)) else { return Ok(()) };
-    Err(NetworkError::Overlap { network: key.clone(), subnet, range, owner })
+    used
 }
 
 /// Checks that the services on a network with a fixed subnet are on one node. Such a network exists on only one node,

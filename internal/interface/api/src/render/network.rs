@@ -48,10 +48,10 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
         return Err(UserError::new(ErrorCode::UnknownNetwork, text).with("network", name));
     }
     networks.iter_mut().for_each(|network| network.subnets.sort_by(|a, b| a.host.cmp(&b.host)));
-    let PoolUsage { pool, used, total } = PoolUsage::of(cluster.ipam_pool, view.list(), view.list());
+    let PoolUsage { pools, used, total } = PoolUsage::of(cluster, view.list(), view.list());
     Ok(v1::ListNetworksResponse {
         networks,
-        pool: pool.to_string(),
+        pool: pools,
         used_blocks: used,
         total_blocks: total,
         remarks: Vec::from_iter(pool_remark(view)),
@@ -79,7 +79,7 @@ fn replicas_in(view: &View, subnet: &Subnet) -> BTreeMap<String, String> {
 
 /// Returns a warning if the address pool is nearly exhausted.
 pub(crate) fn pool_remark(view: &View) -> Option<v1::Remark> {
-    let text = PoolUsage::of(view.cluster()?.ipam_pool, view.list(), view.list()).warning()?;
+    let text = PoolUsage::of(view.cluster()?, view.list(), view.list()).warning()?;
     Some(jaco_proto::remark_to_wire(
         v1::remark::Severity::Warning,
         UserError::new(ErrorCode::SubnetPoolExhausted, text),

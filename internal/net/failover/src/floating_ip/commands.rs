@@ -183,7 +183,7 @@ fn plan_add(view: &View, ip: &FloatingIp, node: NodeId, identity: &str) -> Resul
 fn unusable_reason(view: &View, ip: &FloatingIp) -> Option<String> {
     let (is_reserved, pool) = match ip.address {
         IpAddr::V4(address) => {
-            let pool = view.cluster().map(|cluster| cluster.ipam_pool).filter(|pool| pool.contains(&address));
+            let pool = view.cluster().and_then(|cluster| cluster.pools().find(|pool| pool.contains(&address)));
             (address.is_broadcast() || address.is_link_local(), pool)
         }
         IpAddr::V6(address) => (address.is_unicast_link_local(), None),

@@ -124,8 +124,22 @@ fn exhausted_mesh_range_and_pool_errors_suggest_a_fix() {
     assert_eq!(
         range(&cluster, 2, "a"),
         "subnet_pool_exhausted: address pool 10.244.0.0/24 has no free subnet for network shop/a; delete \
-         deployments, or create a cluster with a larger ipam_pool"
+         deployments, or add a pool with `jaco cluster set extra_ipam_pools=RANGE`"
     );
+}
+
+#[test]
+fn an_added_pool_is_allocated_routed_and_isolated_like_the_first() {
+    let cluster = TestCluster::new(2, "10.244.0.0/24");
+    let (meta, added) = (cluster.view().cluster().unwrap().clone(), "10.80.0.0/20".parse().unwrap());
+    assert_eq!(range(&cluster, 1, "a"), "10.244.0.0/26");
+    cluster.put(ClusterMeta { extra_ipam_pools: vec![added], ..meta });
+    assert_eq!([range(&cluster, 1, "a"), range(&cluster, 2, "a")], ["10.244.0.0/26", "10.80.0.0/26"]);
+    (1..=2).for_each(|node| cluster.join_mesh(node, [node as u8; 32], &[]));
+    let desired = cluster.world(&Default::default());
+    assert!(desired.policy.cluster_ranges.contains(&added) && desired.unreachable.contains(&added.into()));
+    assert_eq!(desired.policy.bridges.values().next().unwrap().remote_subnets.len(), 1);
+    assert!(desired.mesh.unwrap().peers[0].ranges.contains(&"10.80.0.0/24".parse().unwrap()));
 }
 
 #[test]

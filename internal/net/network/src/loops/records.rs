@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use jaco_proto::v1::address_request::{Change, JoinMesh};
 use jaco_state::{Transaction, View, commit};
-use jaco_task::{LoopBody, TaskContext};
-use jaco_types::{Actor, ClusterMeta, MeshPeer, Node, PoolUsage, UserError};
+use jaco_task::{LoopBody, PassLimiter, TaskContext};
+use jaco_types::{Actor, ClusterMeta, MeshPeer, Node, PoolUsage, ReplicaDesired, UserError};
 
 use crate::addresses::Addresses;
 use crate::allocator::AddressAllocator;
@@ -22,14 +22,23 @@ pub(super) struct Pass {
     public_key: Option<String>,
     audited_repairs: u64,
     pool_warning: Option<String>,
+    limiter: PassLimiter,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, public_key: None, audited_repairs: 0, pool_warning: None }
+        Pass {
+            shared,
+            host,
+            public_key: None,
+            audited_repairs: 0,
+            pool_warning: None,
+            limiter: PassLimiter::for_large_clusters(),
+        }
     }
 
     async fn write(&mut self) -> Result<(), UserError> {
+        self.limiter.acquire(self.shared.options.store.view().count::<ReplicaDesired>()).await;
         let view = self.shared.options.store.view();
         let local_node = view.get::<Node>(&self.shared.options.node.to_string());
         // The host's routes are known after the first pass of the main loop.
@@ -37,7 +46,7 @@ impl Pass {
             return Ok(());
         }
         let Some((cluster, local_node)) = view.cluster().zip(local_node) else { return Ok(()) };
-        if replace(&mut self.pool_warning, PoolUsage::of(cluster.ipam_pool, view.list(), view.list()).warning())
+        if replace(&mut self.pool_warning, PoolUsage::of(cluster, view.list(), view.list()).warning())
             && let Some(warning) = &self.pool_warning
         {
             tracing::warn!("{warning}");

@@ -190,7 +190,9 @@ impl<'a> ScopeCheck<'a> {
     fn is_container_address(&self, address: Ipv4Addr) -> bool {
         let fixed = self.view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet);
         let fixed = fixed.filter_map(|claim| claim.key.parse::<ipnet::Ipv4Net>().ok());
-        fixed.chain(self.view.cluster().map(|cluster| cluster.ipam_pool)).any(|range| range.contains(&address))
+        fixed
+            .chain(self.view.cluster().into_iter().flat_map(jaco_types::ClusterMeta::pools))
+            .any(|range| range.contains(&address))
     }
 
     fn is_node_local(&self, host: &str) -> bool {
