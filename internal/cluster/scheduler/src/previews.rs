@@ -46,6 +46,11 @@ fn rules_of(original: &DeploymentSpec) -> PreviewRules {
     original.preview_rules.as_deref().cloned().unwrap_or_default()
 }
 
+/// Returns the role to which the previews of a deployment are confined.
+pub(crate) fn node_role_of_previews(view: &View, original: &DeploymentName) -> Option<jaco_types::NodeRole> {
+    view.active_spec(original)?.preview_rules.as_ref()?.node_role
+}
+
 fn check_level(view: &View) -> Result<(), MissingFeature> {
     if view.cluster().is_some_and(ClusterMeta::has_previews) { Ok(()) } else { Err(MissingFeature::Previews) }
 }
@@ -90,6 +95,12 @@ fn find_forbidden(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidd
     if !rules.schedules && confine::has_schedule(spec) {
         return Some(Forbidden::Schedule);
     }
+    let required = rules.node_role.map(jaco_types::Constraint::on_role);
+    if required
+        .is_some_and(|required| spec.services.values().any(|own| !own.node_rules.constraints.contains(&required)))
+    {
+        return Some(Forbidden::AnyRole);
+    }
     None
 }
 
@@ -98,6 +109,9 @@ fn validate_regular(view: &View, spec: &DeploymentSpec, requester: &Requester) -
     if let Some(rules) = &spec.preview_rules {
         check_level(view)?;
         check_shared_volumes(view, name, rules, requester)?;
+        if rules.node_role.is_some() && !view.cluster().is_some_and(ClusterMeta::has_workers) {
+            return Err(MissingFeature::Workers.into());
+        }
     }
     if requester.deployments.original_of(name).is_some() {
         return Err(ScopeViolation::NotAsPreview(name.clone()).to_user_error(requester));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use crate::{DeploymentName, Domain, ErrorCode, NetworkName, SecretName, UserError};
+use crate::{DeploymentName, Domain, ErrorCode, NetworkName, NodeRole, SecretName, UserError};
 
 /// Separates the original deployment's name from the preview's label, as in `shop--pr-42`.
 pub(crate) const LABEL_SEPARATOR: &str = "--";
@@ -39,6 +39,9 @@ pub struct PreviewRules {
     pub networks: BTreeMap<NetworkName, NetworkName>,
     /// Whether scheduled jobs run in previews.
     pub schedules: bool,
+    /// The role of the nodes that may run and build previews, or `None` for any.
+    #[serde(skip_serializing_if = "is_default")]
+    pub node_role: Option<NodeRole>,
 }
 
 impl PreviewRules {
@@ -60,6 +63,7 @@ impl Default for PreviewRules {
             volumes: BTreeSet::new(),
             networks: BTreeMap::new(),
             schedules: false,
+            node_role: None,
         }
     }
 }

@@ -80,6 +80,8 @@ pub(crate) enum Forbidden {
     Network(NetworkName),
     #[error("a schedule")]
     Schedule,
+    #[error("nodes outside its `previews.node_role`")]
+    AnyRole,
 }
 
 /// Formats a duration in the largest unit that divides it evenly, or else in seconds.

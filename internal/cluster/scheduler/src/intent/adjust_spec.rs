@@ -30,6 +30,10 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
 /// Removes the `node.role` constraints that exclude managers while the cluster has no worker, and returns a warning.
 /// Earlier versions ignore such a constraint, and files that they applied must still apply.
 pub fn adjust_role_constraints(view: &View, spec: &mut DeploymentSpec) -> Option<UserError> {
+    // A confined preview waits for a worker instead.
+    if spec.preview.as_ref().is_some_and(|own| crate::previews::node_role_of_previews(view, &own.original).is_some()) {
+        return None;
+    }
     let has_worker = view.list::<Node>().any(|node| !node.is_manager());
     let is_supported = view.cluster()?.has_workers();
     let mut names = Vec::new();

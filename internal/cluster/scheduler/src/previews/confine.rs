@@ -6,9 +6,9 @@ use std::path::Path;
 
 use jaco_state::View;
 use jaco_types::{
-    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, Mount, NetworkMode, Placement, PreviewMarker,
-    PreviewRules, RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec,
-    is_data_path, is_time_zone_path, node_path, split_preview_name, store_key,
+    Autoscale, BuildNetwork, Constraint, DeploymentName, DeploymentSpec, Mount, NetworkMode, NodeRole, Placement,
+    PreviewMarker, PreviewRules, RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName,
+    VolumeSpec, is_data_path, is_time_zone_path, node_path, split_preview_name, store_key,
 };
 
 use super::{check_level, original, routes, rules_of};
@@ -49,6 +49,9 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     let url = spec.routes.first().map(|route| format!("{}://{}", route.tls.scheme(), route.domain));
     for (name, service) in &mut spec.services {
         limit_to_one_replica(service);
+        if rules.node_role.is_some_and(|role| confine_to_role(service, role)) {
+            notes.push(format!("the `node.role` constraint of service {name} is replaced"));
+        }
         if !std::mem::take(&mut service.ports).is_empty() {
             notes.push(format!("published ports of service {name} are omitted"));
         }
@@ -216,6 +219,15 @@ fn limit_to_one_replica(service: &mut ServiceSpec) {
         Placement::Hosts(hosts) => hosts.truncate(1),
         Placement::Spread | Placement::Pack => {}
     }
+}
+
+/// Returns whether a different constraint on the role was removed.
+fn confine_to_role(service: &mut ServiceSpec, role: NodeRole) -> bool {
+    let (constraints, required) = (&mut service.node_rules.constraints, Constraint::on_role(role));
+    let removed = Vec::from_iter(constraints.extract_if(.., |own| own.label == required.label));
+    let is_replaced = removed.iter().any(|own| *own != required);
+    constraints.push(required);
+    is_replaced
 }
 
 pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {

@@ -53,6 +53,34 @@ fn copies(world: &World, name: &str) -> Vec<VolumeCopy> {
 }
 
 #[test]
+fn a_preview_that_is_confined_to_workers_never_runs_on_a_manager() {
+    let world = World::current(&["a", "b"]);
+    world.apply(shop("shop"));
+    let unconfined = confined(&world, shop(NAME));
+    let preview_rules = Some(Box::new(PreviewRules { node_role: Some(NodeRole::Worker), ..PreviewRules::default() }));
+    world.apply(DeploymentSpec { preview_rules, ..shop("shop") });
+    let refused = intent::apply(&world.view(), &World::request(unconfined)).err().unwrap();
+    assert!(refused.message.contains("node_role"), "{refused}");
+
+    let mut branch = shop(NAME);
+    branch
+        .services
+        .values_mut()
+        .for_each(|own| own.node_rules.constraints.push(Constraint::on_role(NodeRole::Manager)));
+    let mut preview = confined(&world, branch);
+    assert_eq!(intent::adjust_role_constraints(&world.view(), &mut preview), None);
+    world.apply(preview);
+    let nodes = || {
+        world.settle();
+        std::collections::BTreeSet::from_iter(world.view().replicas_of(&deployment(NAME)).map(|replica| replica.node))
+    };
+    assert_eq!(nodes(), [].into());
+    let node = world.view().get::<Node>(&node_id("b").to_string()).unwrap().clone();
+    world.put(Node { role: NodeRole::Worker, ..node });
+    assert_eq!(nodes(), [node_id("b")].into());
+}
+
+#[test]
 fn of_twenty_applies_at_once_only_as_many_as_the_limit_succeed() {
     let world = World::current(&["a"]);
     let preview_rules = Some(Box::new(PreviewRules { max: 3, ..PreviewRules::default() }));

@@ -1,6 +1,6 @@
 //! Parses the `previews` section of `jaco.yaml`.
 
-use jaco_types::{Domain, NetworkName, PreviewRules, SecretName, VolumeName, node_path};
+use jaco_types::{Domain, NetworkName, NodeRole, PreviewRules, SecretName, VolumeName, node_path};
 
 use super::{key, on_off};
 use crate::reading::keys::Table;
@@ -19,6 +19,7 @@ static PREVIEWS: Table = Table {
         key("volumes"),
         key("networks"),
         key("schedules"),
+        key("node_role"),
     ],
 };
 
@@ -62,6 +63,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
                     rules.networks.extend(network(report, &child, &entry.key).zip(replacement));
                 }
             }
+            "node_role" => rules.node_role = role(report, &value),
             _ => rules.schedules = on_off(report, &value).unwrap_or(false),
         }
     }
@@ -79,6 +81,15 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
         report.wrong_type(field, "a domain name without a wildcard, such as previews.example.org");
     }
     domain
+}
+
+fn role(report: &mut Report<'_>, field: &Field<'_>) -> Option<NodeRole> {
+    let text = read::text(report, field)?;
+    let role = [NodeRole::Manager, NodeRole::Worker].into_iter().find(|role| role.as_str() == text);
+    if role.is_none() {
+        report.wrong_type(field, "worker or manager");
+    }
+    role
 }
 
 fn secret(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> Option<SecretName> {
