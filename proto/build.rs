@@ -52,6 +52,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let builder = builder.skip_debug([
         ".jaco.v1.AddAlertTargetRequest",
         ".jaco.v1.AddCertificateRequest",
+        ".jaco.v1.AuthorizedBuild",
         ".jaco.v1.DnsLoginRequest",
         ".jaco.v1.SetSettingsRequest",
         ".jaco.v1.SetSecretRequest",

@@ -48,6 +48,12 @@ impl std::fmt::Debug for v1::SecretValues {
     }
 }
 
+impl std::fmt::Debug for v1::AuthorizedBuild {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AuthorizedBuild").field("deployment", &self.deployment).finish_non_exhaustive()
+    }
+}
+
 impl std::fmt::Debug for v1::SandboxVariables {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.values.keys()).finish()

@@ -143,6 +143,11 @@ impl Builder {
         found.map(|result| result.image.clone()).unwrap_or_default()
     }
 
+    /// Returns the deployment and the image digest of each stored result.
+    pub fn built_images(&self) -> Vec<(DeploymentName, String)> {
+        self.results().iter().map(|result| (result.deployment.clone(), result.image.digest.clone())).collect()
+    }
+
     /// Builds an image, calls `store` to import it from its Docker tag, and returns a ticket for the result.
     ///
     /// Run this to completion in its own task: it enforces its limits only while it is polled, and cleans up at the

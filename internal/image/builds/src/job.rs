@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
 use jaco_types::secret::SecretText;
-use jaco_types::{BuildSpec, DeploymentName, UserError};
+use jaco_types::{BuildSpec, DeploymentName, ErrorCode, UserError};
 use tokio::sync::mpsc;
 
 use crate::error::BuildError;
@@ -38,6 +38,49 @@ impl Job {
             source_policy: !self.denied_repositories.is_empty(),
             named_contexts: !self.bases.is_empty() || !self.build.additional_contexts.is_empty(),
         }
+    }
+
+    /// Encodes the job for a worker. The worker serves the base images itself, so their references are omitted.
+    pub fn into_wire(self) -> Result<v1::AuthorizedBuild, UserError> {
+        let Job { deployment, build, architecture, bases, secrets, logins, denied_repositories, pull, .. } = self;
+        let login = |Login { registry, username, password }| v1::authorized_build::Login {
+            registry,
+            username,
+            password: password.reveal().to_owned(),
+        };
+        Ok(v1::AuthorizedBuild {
+            deployment: deployment.to_string(),
+            spec: serde_json::to_vec(&build).map_err(|error| UserError::internal("cannot encode the build", error))?,
+            architecture,
+            bases,
+            secrets,
+            logins: logins.into_iter().map(login).collect(),
+            denied_repositories: denied_repositories.into_iter().collect(),
+            pull,
+        })
+    }
+
+    /// Reverses [`Job::into_wire`].
+    pub fn from_wire(wire: v1::AuthorizedBuild) -> Result<Job, UserError> {
+        let login = |v1::authorized_build::Login { registry, username, password }| Login {
+            registry,
+            username,
+            password: password.into(),
+        };
+        // The parser's error could quote a build argument.
+        let undecodable =
+            |_| UserError::new(ErrorCode::VersionIncompatible, "this worker cannot read the build; upgrade it");
+        Ok(Job {
+            deployment: DeploymentName::new(wire.deployment)?,
+            build: serde_json::from_slice(&wire.spec).map_err(undecodable)?,
+            architecture: wire.architecture,
+            bases: wire.bases,
+            base_references: BTreeMap::new(),
+            secrets: wire.secrets,
+            logins: wire.logins.into_iter().map(login).collect(),
+            denied_repositories: wire.denied_repositories.into_iter().collect(),
+            pull: wire.pull,
+        })
     }
 
     pub(crate) fn fingerprint(&self, files: &str) -> String {

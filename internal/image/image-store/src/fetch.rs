@@ -19,7 +19,7 @@ use crate::needs::ranked;
 use crate::transfer::{Progress, Transfer, collect, read_stored, write_all};
 
 /// Timeout for a node to report whether it has a blob.
-const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node to start downloading from the upstream registry, including any delays that the registry requests.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_CONCURRENT_PEER_REQUESTS: usize = 4;
@@ -210,12 +210,17 @@ impl Images {
             .await
     }
 
-    async fn request_from(&self, node: &Node, request: BlobRequest, timeout: Duration) -> Option<(NodeId, BlobStream)> {
+    pub(crate) async fn request_from(
+        &self,
+        node: &Node,
+        request: BlobRequest,
+        timeout: Duration,
+    ) -> Option<(NodeId, BlobStream)> {
         let chunks = tokio::time::timeout(timeout, self.cluster.read(node, request)).await.ok()?.ok()?;
         Some((node.id, chunks))
     }
 
-    async fn receive(
+    pub(crate) async fn receive(
         &self,
         wanted: &WantedBlob,
         chunks: BlobStream,

@@ -23,6 +23,7 @@ mod disk;
 mod error;
 mod fetch;
 mod images;
+mod import;
 mod manifest;
 mod needs;
 mod order;

@@ -7,6 +7,7 @@
 //!
 //! Image tags are resolved afterwards, because only the final spec shows which services get new containers.
 
+mod builders;
 mod builds;
 mod compose_data;
 mod low_ports;
@@ -31,6 +32,7 @@ use jaco_proto::v1::{self, remark::Severity};
 use jaco_state::View;
 use jaco_types::{BlobId, ClusterMeta, DeploymentSpec, ErrorCode, Node, NodeId, Requester, UserError};
 
+pub use builders::{builder_label, builders};
 pub use builds::{architecture, check_feature_level, check_names, find_image};
 pub use compose_data::RunningImages;
 pub use manifest::{ManifestLimits, Resolved, resolve};

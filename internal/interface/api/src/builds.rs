@@ -1,8 +1,9 @@
 //! Serves `Builds`: validates a build, selects a builder node, and relays the messages.
 //!
-//! The builder node checks the permissions again, because the cluster state of the node that received the call may be
-//! stale.
+//! A manager that builds checks the permissions again, because the cluster state of the node that received the call may
+//! be stale.
 
+mod on_worker;
 mod output;
 
 use std::collections::BTreeMap;
@@ -10,14 +11,16 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_admission::{architecture, check_feature_level, check_names, find_image, resolve};
+use jaco_admission::{architecture, builders, check_feature_level, check_names, find_image, resolve};
 use jaco_builds::{Candidate, Job, Login, RequiredFeatures, choose, eligible_nodes};
 use jaco_image_store::{Image, ManifestSource, Registry};
 use jaco_proto::to_status;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
 use jaco_state::{Transaction, View};
-use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, NodeId, RegistryCredential, ServiceName, UserError};
+use jaco_types::{
+    BuildNetwork, DeploymentName, DeploymentSpec, ErrorCode, Node, NodeId, RegistryCredential, ServiceName, UserError,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
@@ -54,25 +57,39 @@ impl Api {
     ) -> Result<Responses<v1::BuildEvent>, UserError> {
         let permits = self.take_permits(caller)?;
         let start = start_of(messages.next().await)?;
-        let (view, job) = self.authorize_build(&caller.name, &start).await?;
+        let (view, mut job, spec) = self.authorize_build(&caller.name, &start).await?;
         let node = self.choose_builder(&view, &job).await?;
+        if !node.is_manager() {
+            job.logins = self.logins_for_worker(&view, &spec, &caller.name)?;
+        }
         let mut audit = Transaction::new(&*caller.name);
         let host = node.hostname.as_str();
         audit.audit("build", [("deployment", start.deployment.as_str()), ("service", &start.service), ("host", host)]);
         self.parts().store.propose(audit).await.map_err(|error| error.user_error())?;
         let events = if node.id == self.parts().node {
-            self.start_build(&view, job, &start.service, messages)?
+            self.build_here(&view, job, &start.service, messages)?
+        } else if !node.is_manager() {
+            let service = ServiceName::new(start.service)?;
+            self.store_output(spec.name, service, self.build_on_worker(node, job, messages).await?)
         } else {
             let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
-            let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request };
-            let remaining =
-                messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
-            open_node_stream(&*self.parts().other_nodes, node, stream::iter([first]).chain(remaining).boxed()).await?
+            let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request, authorized: None };
+            self.forward_build(node, first, messages).await?
         };
         Ok(Box::pin(events.map(move |event| {
             let _keep_permits = &permits;
             event
         })))
+    }
+
+    async fn forward_build(
+        &self,
+        node: &Node,
+        first: v1::NodeBuildRequest,
+        messages: Messages,
+    ) -> Result<Responses<v1::BuildEvent>, UserError> {
+        let remaining = messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
+        open_node_stream(&*self.parts().other_nodes, node, stream::iter([first]).chain(remaining).boxed()).await
     }
 
     /// Serves `Internal.Build`.
@@ -82,15 +99,22 @@ impl Api {
     ) -> Result<ResponseStream<v1::BuildEvent>, UserError> {
         let mut requests = tokio_stream::StreamExt::map_while(requests, Result::ok).boxed();
         let first = requests.next().await.unwrap_or_default();
-        let start = start_of(first.request)?;
-        let (view, job) = self.authorize_build(&first.identity, &start).await?;
         let messages = requests.map(|message| message.request.unwrap_or_default()).boxed();
-        self.start_build(&view, job, &start.service, messages).map(to_wire)
+        if let Some(authorized) = first.authorized {
+            return Ok(to_wire(self.start_build(Job::from_wire(authorized)?, messages)));
+        }
+        let start = start_of(first.request)?;
+        let (view, job, _) = self.authorize_build(&first.identity, &start).await?;
+        self.build_here(&view, job, &start.service, messages).map(to_wire)
     }
 
-    /// Authorizes a build. Returns the view used for the check, and the job without registry credentials and base image
-    /// references.
-    async fn authorize_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
+    /// Authorizes a build. Returns the view used for the check, the job without registry credentials and base image
+    /// references, and the deployment's spec.
+    async fn authorize_build(
+        &self,
+        identity: &str,
+        start: &v1::BuildStart,
+    ) -> Result<(View, Job, DeploymentSpec), UserError> {
         let view = self.linearizable_view().await?;
         let build_requester = requester(&view, identity)?;
         build_requester.deployments.check(identity, &start.deployment)?;
@@ -130,7 +154,7 @@ impl Api {
             denied_repositories: jaco_controlplane::forbidden_repositories(&view, &spec, &build_requester)?,
             pull: start.pull,
         };
-        Ok((view, job))
+        Ok((view, job, spec))
     }
 
     /// Returns the base images listed in a build's start message.
@@ -165,6 +189,10 @@ impl Api {
         deployment: &DeploymentName,
         ticket: &v1::BuildTicket,
     ) -> Result<v1::BuiltImageResponse, UserError> {
+        // The client chooses the node. A worker's result counts only once a manager has imported it under a new ticket.
+        if self.parts().store.view().worker(NodeId(ticket.node_id)).is_some() {
+            return Ok(v1::BuiltImageResponse::default());
+        }
         let request = v1::BuiltImageRequest { deployment: deployment.to_string(), ticket: ticket.id.clone() };
         self.call_node(NodeId(ticket.node_id), request).await
     }
@@ -172,7 +200,7 @@ impl Api {
     async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
         let leader = self.parts().consensus.status().leader;
         let mut responses = Vec::new();
-        for node in eligible_nodes(&Vec::from_iter(view.managers()), &job.architecture) {
+        for node in eligible_nodes(&builders(view, &job.deployment)?, &job.architecture) {
             responses.push(async move {
                 let status_request = v1::BuilderStatusRequest {
                     deployment: job.deployment.to_string(),
@@ -190,7 +218,8 @@ impl Api {
         choose(&join_all(responses).await, &job.architecture)
     }
 
-    fn start_build(
+    /// Builds on this manager, with all registry credentials.
+    fn build_here(
         &self,
         view: &View,
         mut job: Job,
@@ -199,10 +228,16 @@ impl Api {
     ) -> Result<Responses<v1::BuildEvent>, UserError> {
         let deployment = job.deployment.clone();
         let service = ServiceName::new(service)?;
-        for login in view.list::<RegistryCredential>() {
-            let password = self.parts().deployments.decrypt_password(view, login)?;
-            job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
-        }
+        job.logins = view.list().map(|credential| self.login(view, credential)).collect::<Result<_, _>>()?;
+        Ok(self.store_output(deployment, service, self.start_build(job, messages)))
+    }
+
+    fn login(&self, view: &View, credential: &RegistryCredential) -> Result<Login, UserError> {
+        let password = self.parts().deployments.decrypt_password(view, credential)?;
+        Ok(Login { registry: credential.registry.clone(), username: credential.username.clone(), password })
+    }
+
+    fn start_build(&self, mut job: Job, messages: Messages) -> Responses<v1::BuildEvent> {
         let (events, responses) = mpsc::channel(MAX_QUEUED_EVENTS);
         let api = self.clone();
         self.inner.tasks.spawn(async move {
@@ -210,6 +245,9 @@ impl Api {
             let parts = api.parts();
             let store = |tag: String| async move {
                 let image = parts.containers.store_image(&tag).await?;
+                if parts.consensus.is_worker() {
+                    return Ok(image);
+                }
                 // Replicate the image to a quorum now. The apply checks this again, but its deadline is too short to
                 // replicate a large image.
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
@@ -218,14 +256,16 @@ impl Api {
                 let _registries = api.serve_base_images(&mut job).await?;
                 parts.builder.build(job, (messages, &events), store).await
             };
-            let built = Box::pin(building).await.map(|id| {
-                let ticket = v1::BuildTicket { node_id: parts.node.0, id };
-                v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }
-            });
+            let built = Box::pin(building).await.map(|ticket| api.built_event(ticket));
             // The client may have disconnected.
             drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
         });
-        Ok(self.store_output(deployment, service, ReceiverStream::new(responses).boxed()))
+        ReceiverStream::new(responses).boxed()
+    }
+
+    fn built_event(&self, ticket: String) -> v1::BuildEvent {
+        let ticket = v1::BuildTicket { node_id: self.parts().node.0, id: ticket };
+        v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }
     }
 
     /// Serves the job's base images from a loopback registry. A tag in Docker would be visible to other deployments,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::files::SecretSource;
@@ -10,7 +10,8 @@ use crate::ServiceName;
 use crate::secret::SecretText;
 
 /// A service's `build` section. It is never stored: its arguments may be secret, and a revision needs only the image.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A manager sends it to a worker as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildSpec {
     /// The build context.
     pub context: BuildContext,
@@ -39,7 +40,7 @@ pub struct BuildSpec {
 }
 
 /// Where the files of a build come from.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BuildContext {
     /// A directory on the client, relative to the compose file's directory.
     Directory(String),
@@ -48,7 +49,7 @@ pub enum BuildContext {
 }
 
 /// An entry of `additional_contexts`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdditionalContext {
     /// A directory or a URL.
     Files(BuildContext),
@@ -59,7 +60,7 @@ pub enum AdditionalContext {
 }
 
 /// The Dockerfile of a build.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dockerfile {
     /// A file, as a normalized path relative to the context. It may be outside a directory context.
     Path(String),
@@ -68,7 +69,7 @@ pub enum Dockerfile {
 }
 
 /// The network for build steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BuildNetwork {
     /// Docker's default bridge.

@@ -320,3 +320,19 @@ async fn the_architecture_of_a_single_manifest_comes_from_its_configuration() {
     let single = Image { digest: manifest.children_for(&own)[0].digest, ..index };
     assert_eq!(node.architecture(&single).await.unwrap(), own.first().cloned());
 }
+
+#[tokio::test]
+async fn an_import_needs_every_blob_from_the_worker_even_if_this_node_has_it() {
+    let (fixture, [built, private]) = (Fixture::new(), ["built", "private"].map(Sample::new));
+    let (manager, worker) = (&fixture.nodes[0], ready_node(4, "worker").node);
+    push(manager, &private).await;
+    let image = push(&fixture.nodes[3], &built).await;
+    assert!(matches!(manager.import(&worker, private.digest()).await, Err(ImageError::Missing)));
+    // A manifest of its own can name another image's layer.
+    fixture.nodes[3].store_manifest(private.manifest.clone()).await.unwrap();
+    assert!(matches!(manager.import(&worker, private.digest()).await, Err(ImageError::Missing)));
+
+    manager.import(&worker, image.digest).await.unwrap();
+    fixture.lose(worker.id);
+    assert_eq!(pull(manager, &image, ManifestSource::Original).await.unwrap(), built.blobs);
+}

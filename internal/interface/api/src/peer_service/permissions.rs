@@ -26,9 +26,9 @@ const CALLS: &[(&str, Roles, Roles)] = &[
     ("Admit", Managers, Managers),
     ("Assignment", Workers, Managers),
     ("BackupPart", Managers, All),
-    ("Build", Managers, Managers),
-    ("BuilderStatus", Managers, Managers),
-    ("BuiltImage", Managers, Managers),
+    ("Build", Managers, All),
+    ("BuilderStatus", Managers, All),
+    ("BuiltImage", Managers, All),
     ("ChangeAddresses", Workers, Managers),
     ("CommandVolume", Managers, All),
     ("CommitMove", Workers, Managers),
@@ -57,6 +57,7 @@ const CALLS: &[(&str, Roles, Roles)] = &[
     ("ReadGitLog", Managers, Managers),
     ("ReadHistory", Managers, All),
     ("ReadImageBlob", All, Managers),
+    ("ReadImageBlob", Managers, Workers),
     ("ReadIndex", Workers, Managers),
     ("ReadVitals", Managers, All),
     ("ReceiveVolume", All, All),
@@ -77,8 +78,8 @@ const CALLS: &[(&str, Roles, Roles)] = &[
 /// Checks that a node in the role `caller` may make this call to one in the role `server`.
 pub(super) fn check(path: &str, caller: NodeRole, server: NodeRole) -> Result<(), UserError> {
     let method = path.strip_prefix(SERVICE).unwrap_or(path);
-    let row = CALLS.iter().find(|(name, ..)| *name == method);
-    if row.is_some_and(|(_, callers, servers)| callers.includes(caller) && servers.includes(server)) {
+    let mut rows = CALLS.iter().filter(|(name, ..)| *name == method);
+    if rows.any(|(_, callers, servers)| callers.includes(caller) && servers.includes(server)) {
         return Ok(());
     }
     let text = format!("a {caller} is not allowed to call {method:.64} on a {server}");
@@ -99,7 +100,9 @@ mod tests {
     fn every_internal_call_is_listed() {
         let mut methods = Vec::from_iter(methods());
         methods.sort_unstable();
-        assert_eq!(Vec::from_iter(CALLS.iter().map(|(name, ..)| *name)), methods);
+        let mut listed = Vec::from_iter(CALLS.iter().map(|(name, ..)| *name));
+        listed.dedup();
+        assert_eq!(listed, methods);
         assert!(check("/jaco.v1.Internal/New", Manager, Manager).is_err());
     }
 

@@ -45,7 +45,7 @@ impl Api {
         let images = |view: &View| {
             let services = jaco_workers::assigned_services(view, worker).into_iter();
             let pinned = services.map(|own| view.with_late_pin((&own.revision.deployment, own.name), own.service));
-            Vec::from_iter(pinned.filter_map(|service| Image::of(&service)))
+            Vec::from_iter(pinned.filter_map(|service| Image::of(&service)).chain(self.base_images_for(view, worker)))
         };
         let known = images(&view);
         if store.is_part_of(request, &known).await {
