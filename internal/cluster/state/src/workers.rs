@@ -1,11 +1,12 @@
 //! Answers questions about node roles, and builds the partial view that a worker holds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, NetworkScope, Node, NodeId, ReplicaDesired, ReplicaObserved,
-    ServiceName, ServiceSpec, Subnet, VolumeCopy, VolumeTransfer,
+    Deployment, DeploymentName, DeploymentRevision, HostPaths, NetworkScope, Node, NodeId, ReplicaDesired,
+    ReplicaObserved, ReplicatedVolume, ServiceName, ServiceSpec, Subnet, VolumeCopy, VolumeTransfer,
 };
 
 use crate::machine::EntryMeta;
@@ -45,6 +46,25 @@ impl View {
     /// Returns a node's record, if the node is a worker.
     pub fn worker(&self, node: NodeId) -> Option<&Node> {
         self.get::<Node>(&node.to_string()).filter(|node| !node.is_manager())
+    }
+
+    /// Returns the nodes that may have data of Docker Compose: all but the workers that have reported no project.
+    pub fn possible_compose_hosts(&self) -> impl Iterator<Item = &Node> {
+        let has_none = |node: &Node| {
+            self.get::<HostPaths>(&node.id.to_string()).is_some_and(|own| own.compose_projects.is_empty())
+        };
+        self.list::<Node>().filter(move |node| node.is_manager() || !has_none(node))
+    }
+
+    /// Returns the nodes whose health can affect a deployment: those with the ingress, its replicas or its data, and
+    /// those that may run its sandboxes.
+    pub fn nodes_concerning(&self, deployment: &DeploymentName) -> BTreeSet<NodeId> {
+        let has_sandboxes = self.active_spec(deployment).is_some_and(|spec| spec.sandbox_templates().next().is_some());
+        let general = self.list::<Node>().filter(|node| has_sandboxes || node.serves_ingress()).map(|node| node.id);
+        let copies = self.list::<VolumeCopy>().filter(|copy| copy.deployment == *deployment).map(|copy| copy.node);
+        let replicated = self.list::<ReplicatedVolume>().filter(|volume| volume.deployment == *deployment);
+        let pairs = replicated.flat_map(|volume| [volume.pair.primary.node, volume.pair.standby.node]);
+        general.chain(self.replicas_of(deployment).map(|replica| replica.node)).chain(copies).chain(pairs).collect()
     }
 
     /// Returns the services whose containers a node may start: those of its replicas, and for `jaco run`, the active

@@ -82,7 +82,8 @@ impl Api {
             results.changed_files.insert(path, self.changed_files(&conflict).await);
         }
         if let Some(query) = queries.compose_volumes {
-            results.compose_volumes = Some((query.clone(), with_owned_nodes(self.call_all_nodes(view, query).await)));
+            let responses = self.call_nodes(view, view.possible_compose_hosts().collect(), query.clone()).await;
+            results.compose_volumes = Some((query, with_owned_nodes(responses)));
         }
         for (service, ticket) in queries.builds {
             results.builds.insert(service, self.build_result(name, &ticket).await?);

@@ -14,7 +14,7 @@ use crate::Api;
 use crate::daemon::{OtherNodes, Responses};
 
 /// Limits the connections and the memory of a request to all nodes.
-const MAX_CONCURRENT_NODES: usize = 64;
+pub(crate) const MAX_CONCURRENT_NODES: usize = 64;
 
 /// Sends a request to another node.
 pub async fn call_node<Q: InternalRequest>(
@@ -73,8 +73,18 @@ impl Api {
         view: &'a View,
         request: Q,
     ) -> Vec<(&'a Node, Result<Q::Response, UserError>)> {
+        self.call_nodes(view, view.list().collect(), request).await
+    }
+
+    /// Like [`Api::call_all_nodes`], for some nodes.
+    pub(crate) async fn call_nodes<'a, Q: NodeHandler + Clone>(
+        &self,
+        view: &View,
+        nodes: Vec<&'a Node>,
+        request: Q,
+    ) -> Vec<(&'a Node, Result<Q::Response, UserError>)> {
         let mut replies = Vec::new();
-        for node in view.list::<Node>() {
+        for node in nodes {
             let request = request.clone();
             replies.push(async move {
                 if node.id != self.parts().node && view.is_lost(node.id) {

@@ -93,12 +93,10 @@ impl Api {
             }
         }
         let matches_deployment = |name: &str| filter.deployment.is_none_or(|deployment| deployment == name);
-        let routes: Vec<v1::Route> = render::routes(&view, None)
-            .into_iter()
-            .filter(|route| {
-                matches_deployment(&route.deployment) && filter.service.is_none_or(|service| service == route.service)
-            })
-            .collect();
+        let routes: Vec<v1::Route> = render::routes_where(&view, |route| {
+            matches_deployment(route.deployment.as_str())
+                && filter.service.is_none_or(|service| service == route.service.as_str())
+        });
         let routed_domains: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
         let mut certificates = render::certificates(&view, self.now_ms());
         certificates.retain(|certificate| routed_domains.contains(certificate.domain.as_str()));

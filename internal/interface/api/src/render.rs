@@ -24,5 +24,5 @@ pub(crate) use downtime::downtime_remarks;
 pub(crate) use network::{connection, networks, pool_remark};
 pub(crate) use preview::preview;
 pub(crate) use replica::{ReplicaFilter, nodes_of, replicas};
-pub(crate) use route::{host_port_remarks, lost_nodes_remark, routes};
+pub(crate) use route::{host_port_remarks, lost_nodes_remark, routes, routes_where};
 pub(crate) use scheduling::{explanation, jobs, rollouts};

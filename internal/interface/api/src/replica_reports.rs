@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{NodeId, NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState};
 use tokio::time::Instant;
 
 use crate::Api;
+use crate::node_requests::MAX_CONCURRENT_NODES;
 
 /// How long a report is cached, so that many clients put no more load on a node than one does.
 const REPORT_TTL: Duration = Duration::from_secs(1);
@@ -75,7 +76,7 @@ impl Api {
             };
             (node, report)
         });
-        Reports(join_all(reports).await.into_iter().collect())
+        Reports(stream::iter(Vec::from_iter(reports)).buffer_unordered(MAX_CONCURRENT_NODES).collect().await)
     }
 
     async fn report_of(&self, node: NodeId) -> Report {

@@ -61,7 +61,7 @@ pub struct ProblemDetector {
 
 #[derive(Default)]
 struct HealthCache {
-    queried_at: Option<Instant>,
+    queried_at: BTreeMap<NodeId, Instant>,
     responses: BTreeMap<NodeId, (Instant, v1::Vitals)>,
 }
 
@@ -84,7 +84,8 @@ impl ProblemDetector {
 
     /// Detects the problems in a view.
     pub async fn detect(&self, view: &View, selection: Selection<'_>) -> Findings {
-        let inputs = DetectionInputs { vitals: self.vitals(view).await, now_ms: self.clock.now_ms() };
+        let inputs =
+            DetectionInputs { vitals: self.vitals(view, selection.deployment).await, now_ms: self.clock.now_ms() };
         let is_unobserved = |node: &&Node| inputs.vitals.get(&node.id).is_none_or(|vitals| vitals.disks.is_empty());
         Findings {
             unobserved_nodes: view.list::<Node>().filter(is_unobserved).map(|node| node.hostname.clone()).collect(),
@@ -97,22 +98,27 @@ impl ProblemDetector {
         if view.count::<jaco_types::ReplicatedVolume>() == 0 {
             return Vec::new();
         }
-        crate::replication::replicated_volumes(view, &self.vitals(view).await)
+        crate::replication::replicated_volumes(view, &self.vitals(view, None).await)
     }
 
-    async fn vitals(&self, view: &View) -> BTreeMap<NodeId, v1::Vitals> {
+    /// For one deployment, only the nodes that concern it are queried.
+    async fn vitals(&self, view: &View, deployment: Option<&str>) -> BTreeMap<NodeId, v1::Vitals> {
         let is_responsive =
             |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_unresponsive());
         let mut cache = self.cache.lock().await;
-        if cache.queried_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
-            let peers = view.list::<Node>().filter(|node| node.id != self.node && is_responsive(node.id));
-            let requests = Vec::from_iter(peers.map(|node| async { (node.id, self.sources.fetch_health(node).await) }));
-            let responses: Vec<_> = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
-            let now = Instant::now();
-            cache
-                .responses
-                .extend(responses.into_iter().filter_map(|(node, response)| Some((node, (now, response.ok()?)))));
-            cache.queried_at = Some(now);
+        let concerned = deployment.and_then(|name| name.parse().ok()).map(|name| view.nodes_concerning(&name));
+        cache.queried_at.retain(|_, at| at.elapsed() < POLL_INTERVAL);
+        let is_due = |node: &&Node| {
+            concerned.as_ref().is_none_or(|concerned| concerned.contains(&node.id))
+                && !cache.queried_at.contains_key(&node.id)
+        };
+        let peers = view.list::<Node>().filter(is_due).filter(|node| node.id != self.node && is_responsive(node.id));
+        let requests = Vec::from_iter(peers.map(|node| async { (node.id, self.sources.fetch_health(node).await) }));
+        let responses: Vec<_> = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
+        let now = Instant::now();
+        for (node, response) in responses {
+            cache.queried_at.insert(node, now);
+            cache.responses.extend(response.ok().map(|vitals| (node, (now, vitals))));
         }
         cache.responses.retain(|node, (at, _)| at.elapsed() < RESPONSE_TTL && is_responsive(*node));
         let peers = cache.responses.iter().map(|(node, (_, vitals))| (*node, vitals.clone()));

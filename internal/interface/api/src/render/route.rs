@@ -16,11 +16,16 @@ use crate::replica_reports::is_unobserved;
 /// Renders the routes of one domain or all domains, in match order within each domain: longest path first, and the
 /// catch-all last.
 pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
-    let mut list: Vec<&Route> =
-        view.list::<Route>().filter(|route| domain.is_none_or(|domain| route.domain.as_str() == domain)).collect();
+    routes_where(view, |route| domain.is_none_or(|domain| route.domain.as_str() == domain))
+}
+
+/// Like [`routes`], with any filter.
+pub(crate) fn routes_where(view: &View, is_selected: impl Fn(&Route) -> bool) -> Vec<v1::Route> {
+    let mut list: Vec<&Route> = view.list().filter(|route| is_selected(route)).collect();
     list.sort_by_key(|route| (route.domain.clone(), Reverse(route.path.len()), route.path.clone()));
     let mut replicas: BTreeMap<_, Vec<&ReplicaDesired>> = BTreeMap::new();
-    for desired in view.list::<ReplicaDesired>() {
+    let deployments = BTreeSet::from_iter(list.iter().map(|route| &route.deployment));
+    for desired in deployments.into_iter().flat_map(|deployment| view.replicas_of(deployment)) {
         replicas.entry((&desired.deployment, &desired.service)).or_default().push(desired);
     }
     let rendered = list.into_iter().map(|route| {

@@ -126,6 +126,18 @@ async fn node_queries_are_cached_and_an_unresponsive_node_becomes_unseen() {
     assert_eq!(detect().await, "!no_majority:a | bc");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_status_of_a_deployment_queries_no_worker_that_it_does_not_concern() {
+    let (scene, others) = (Scene::new(), Arc::new(Others::default()));
+    let (own, worker) = (scene.node("a"), Node { role: jaco_types::NodeRole::Worker, ..scene.node("c") });
+    scene.cluster.write(|all| _ = all.put(worker)).unwrap();
+    let detector = ProblemDetector::new(own.id, own.hostname, scene.cluster.clock.clone(), others.clone());
+    for (deployment, queries) in [(Some("elsewhere"), 1), (None, 2)] {
+        detector.detect(&scene.cluster.store.view(), Selection { deployment, is_scoped: false }).await;
+        assert_eq!(others.queries.load(Relaxed), queries);
+    }
+}
+
 #[test]
 fn limit_that_docker_ignores_is_a_problem_once_a_replica_on_the_node_sets_it() {
     let mut scene = Scene::new();
