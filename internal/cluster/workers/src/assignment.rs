@@ -1,198 +1,136 @@
-//! Selects the records of a worker's assignment. Does no I/O.
+//! Tracks what a worker has, and finds the difference that a change makes. Does no I/O.
+//!
+//! An assignment is a tree of [parts](Part). Only those with a changed topic are selected again, so the cost of an update
+//! depends on the size of a deployment or a network, and not on that of the assignment or the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use jaco_state::{Record, ServiceOnNode, View};
-use jaco_types::{
-    AddressBlock, CLUSTER_KEY, DashboardSite, DataKey, Deployment, DeploymentRevision, ExclusiveSlot, Kind, LatePin,
-    ManagedCertificate, MeshPeer, Node, PortRoute, Reboot, RegistryCredential, ReplicaObserved, Sandbox, SecretSource,
-    ServiceName, Stored, Upgrade,
-};
+use jaco_state::View;
+use jaco_types::{DataKey, Kind, Node};
 
-use crate::scope::Scope;
+use crate::scope::{Candidates, Scope};
+use crate::selection::{Assigned, Part};
 use crate::topics::Topic;
 
-/// The records of one worker, by kind number and key.
+/// A kind number and a key.
+type Key = (u32, Arc<str>);
+
+/// The records that one worker has been sent.
 #[derive(Default)]
 pub(crate) struct Assignment {
-    pub(crate) records: BTreeMap<(u32, Arc<str>), Assigned>,
-    /// A change to any other topic leaves the records as they are.
-    pub(crate) topics: BTreeSet<Topic>,
+    root: Part,
+    /// Each topic that a part names, with the number of parts that do, and its own part.
+    topics: BTreeMap<Topic, (usize, Part)>,
     /// The newest data key, from which the worker's key is derived.
-    epoch: u64,
+    epoch: Option<u64>,
 }
 
-/// A record, as it is stored on the managers.
-pub(crate) struct Assigned {
-    pub(crate) record: Arc<Record>,
-    /// For a revision: the services whose secrets the worker receives.
-    pub(crate) services: BTreeSet<ServiceName>,
-    /// For a revision: whether the worker receives the secrets of its routes.
-    pub(crate) has_routes: bool,
+/// What an update changes.
+#[derive(Default)]
+pub(crate) struct Difference {
+    pub(crate) changed: BTreeMap<Key, Assigned>,
+    pub(crate) removed: BTreeSet<Key>,
+    pub(crate) new_topics: BTreeSet<Topic>,
+    pub(crate) dropped_topics: BTreeSet<Topic>,
 }
 
-impl Assigned {
-    fn needs_no_update(&self, sent: &Assigned) -> bool {
-        // Transactions rewrite these two kinds to conflict with each other, which concerns no worker.
-        let is_lock = self.record.kind == Kind::DataKey as u32
-            || (self.record.kind == Kind::AddressBlock as u32 && self.record.body == sent.record.body);
-        (is_lock || self.record.version == sent.record.version)
-            && (&self.services, self.has_routes) == (&sent.services, sent.has_routes)
-    }
+fn owned_key(assigned: &Assigned) -> Key {
+    (assigned.record.kind, Arc::clone(&assigned.record.key))
+}
+
+fn needs_no_update(own: &Assigned, sent: &Assigned) -> bool {
+    // Transactions rewrite these two kinds to conflict with each other, which concerns no worker.
+    let is_lock = own.record.kind == Kind::DataKey as u32
+        || (own.record.kind == Kind::AddressBlock as u32 && own.record.body == sent.record.body);
+    (is_lock || own.record.version == sent.record.version)
+        && (&own.services, own.has_routes) == (&sent.services, sent.has_routes)
 }
 
 impl Assignment {
-    pub(crate) fn of(view: &View, node: &Node) -> Assignment {
-        let scope = Scope::of(view, node);
-        let mut records = BTreeMap::new();
-        for kind in Kind::ALL.iter().copied() {
-            for record in keys(view, &scope, kind).iter().filter_map(|key| view.record(kind as u32, key)) {
-                // A record that this version cannot decode cannot be redacted either.
-                if record.entity.is_some() {
-                    records.insert((record.kind, Arc::clone(&record.key)), assigned(view, &scope, record));
-                }
-            }
+    /// Brings the assignment up to `view`. `changed` must have the topics of all changes since the previous update.
+    pub(crate) fn update(
+        &mut self,
+        view: &View,
+        worker: &Node,
+        candidates: &Candidates,
+        changed: &BTreeSet<Topic>,
+    ) -> Difference {
+        let epoch = Some(view.list::<DataKey>().last().map_or(0, |key| key.epoch));
+        let has_new_key = std::mem::replace(&mut self.epoch, epoch) != epoch;
+        let mut update = Update { view, worker, topics: &mut self.topics, difference: Difference::default() };
+        if has_new_key || changed.iter().any(|topic| !topic.has_records()) {
+            let root = Part::of_scope(view, &Scope::of(view, worker, candidates));
+            update.replace(&self.root, &root);
+            self.root = root;
         }
-        let epoch = view.list::<DataKey>().last().map_or(0, |key| key.epoch);
-        Assignment { records, topics: Topic::of_scope(&scope), epoch }
-    }
+        changed.iter().for_each(|topic| update.select_again(topic));
+        let mut difference = update.difference;
 
-    /// Returns the records that a worker with the assignment `sent` lacks.
-    pub(crate) fn changed_since<'a>(&'a self, sent: &'a Assignment) -> impl Iterator<Item = &'a Assigned> {
-        let is_current = |(key, own): &(_, &Assigned)| {
-            self.epoch == sent.epoch && sent.records.get(*key).is_some_and(|sent| own.needs_no_update(sent))
-        };
-        self.records.iter().filter(move |entry| !is_current(entry)).map(|(_, own)| own)
-    }
-
-    /// Returns the kinds and keys that only `sent` has.
-    pub(crate) fn removed_since<'a>(&'a self, sent: &'a Assignment) -> impl Iterator<Item = &'a (u32, Arc<str>)> {
-        sent.records.keys().filter(|key| !self.records.contains_key(*key))
+        // A record can be in several parts, or move between them.
+        let parts = || self.topics.values().map(|(_, part)| part).chain([&self.root]);
+        let is_held = |(kind, key): &Key| parts().any(|part| part.get((*kind, key)).is_some());
+        difference.removed.retain(|key| !is_held(key));
+        difference.changed.retain(|key, _| !difference.removed.contains(key));
+        if has_new_key {
+            difference.changed.extend(parts().flat_map(|part| &part.records).map(|own| (owned_key(own), own.clone())));
+        }
+        difference
     }
 }
 
-fn assigned(view: &View, scope: &Scope<'_>, record: &Arc<Record>) -> Assigned {
-    let mut assigned = Assigned { record: Arc::clone(record), services: BTreeSet::new(), has_routes: false };
-    if let Some(revision) = record.entity::<DeploymentRevision>() {
-        let own = scope.services.iter().filter(|found| std::ptr::eq(found.revision, revision));
-        assigned.services = own.map(|found| found.name.clone()).collect();
-        let deployment = view.get::<Deployment>(revision.deployment.as_str());
-        assigned.has_routes =
-            scope.node.has_ingress && deployment.is_some_and(|own| own.active_revision == revision.revision);
+struct Update<'a> {
+    view: &'a View,
+    worker: &'a Node,
+    topics: &'a mut BTreeMap<Topic, (usize, Part)>,
+    difference: Difference,
+}
+
+impl Update<'_> {
+    fn select_again(&mut self, topic: &Topic) {
+        let Some((_, held)) = self.topics.get_mut(topic) else { return };
+        let (old, new) = (std::mem::take(held), Part::of_topic(self.view, self.worker.id, topic));
+        self.replace(&old, &new);
+        // No part names its own topic, even indirectly, so the entry still exists.
+        if let Some((_, held)) = self.topics.get_mut(topic) {
+            *held = new;
+        }
     }
-    assigned
-}
 
-fn keys_of<'a, T: Stored + 'a>(records: impl IntoIterator<Item = &'a T>) -> Vec<String> {
-    records.into_iter().map(Stored::key).collect()
-}
-
-fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
-    values.into_iter().map(|value| value.to_string()).collect()
-}
-
-/// Returns the keys of the records of a kind that a worker receives, if they exist. Each new kind needs a rule here, and
-/// a [topic](Topic::of_change).
-fn keys(view: &View, scope: &Scope<'_>, kind: Kind) -> Vec<String> {
-    let node = scope.node.id;
-    let all =
-        || texts(view.records_from(kind as u32, "").take_while(|own| own.kind == kind as u32).map(|own| &own.key));
-    let singleton_if = |is_concerned: bool| texts(is_concerned.then_some(CLUSTER_KEY));
-    let replicas = || scope.replicas.iter().map(|replica| replica.id.to_string());
-    match kind {
-        // Every node reports whether it has old data of a preview, and whether it can store a replicated volume.
-        Kind::ClusterMeta | Kind::Authority | Kind::DataKey | Kind::Preview | Kind::ReplicatedVolume => all(),
-        Kind::Node | Kind::NodeStatus => texts(&scope.nodes),
-        Kind::NodeSchedulability | Kind::NodeOperation | Kind::HostPaths | Kind::NodeMark => texts(&scope.partners),
-        Kind::Upgrade => singleton_if(view.get::<Upgrade>(CLUSTER_KEY).is_some_and(|upgrade| upgrade.node == node)),
-        Kind::Reboot => singleton_if(view.get(CLUSTER_KEY).and_then(Reboot::current) == Some(&scope.node.hostname)),
-        Kind::Deployment => texts(&scope.deployments),
-        Kind::DeploymentRevision => revision_keys(view, scope),
-        Kind::RevisionCounter => texts(&scope.own_deployments),
-        Kind::LatePin => keys_of(scope.own_deployments.iter().flat_map(|name| view.of_deployment::<LatePin>(name))),
-        Kind::Secret => scope.services.iter().flat_map(external_secrets).collect(),
-        Kind::RegistryCredential => {
-            let images = scope.services.iter().map(|found| &found.service.container.image);
-            keys_of(images.filter_map(|image| RegistryCredential::for_image(view.list(), image)))
-        }
-        Kind::ReplicaDesired => replicas().collect(),
-        Kind::ReplicaObserved => replicas().chain(keys_of(view.on_node::<ReplicaObserved>(node))).collect(),
-        Kind::ExclusiveSlot => keys_of(view.on_node::<ExclusiveSlot>(node)),
-        Kind::Sandbox => keys_of(view.on_node::<Sandbox>(node)),
-        Kind::VolumeCopy => keys_of(scope.copies.iter().copied()),
-        Kind::VolumeTransfer => keys_of(scope.transfers.iter().copied()),
-        Kind::MeshPeer => keys_of(scope.peers.iter().flat_map(|peer| view.on_node::<MeshPeer>(*peer))),
-        Kind::Subnet => keys_of(scope.subnets.iter().copied()),
-        Kind::AddressBlock => texts(scope.subnets.iter().map(|subnet| AddressBlock::containing(subnet.cidr))),
-        Kind::ExternalNetwork => {
-            texts(scope.networks.iter().filter(|own| own.deployment.is_none()).map(|own| &own.network))
-        }
-        Kind::PortRoute => {
-            let has_replica = |port: &PortRoute| {
-                let mut local = scope.replicas.iter().filter(|replica| replica.node == node);
-                local.any(|replica| (&replica.deployment, &replica.service) == (&port.deployment, &port.service))
-            };
-            keys_of(view.list().filter(|port| scope.node.has_ingress || has_replica(port)))
-        }
-        // With the dashboard's key, a worker could collect the admins' tokens.
-        Kind::ManagedCertificate if scope.node.has_ingress => {
-            let dashboard = view.list::<DashboardSite>().find_map(|site| site.domain.as_ref());
-            keys_of(view.list::<ManagedCertificate>().filter(|own| Some(&own.domain) != dashboard))
-        }
-        Kind::Route
-        | Kind::ManagedCertificate
-        | Kind::CustomCertificate
-        | Kind::AcmeSettings
-        | Kind::TicketSecrets
-        | Kind::FloatingIp => {
-            if scope.node.has_ingress {
-                all()
-            } else {
-                Vec::new()
-            }
-        }
-        Kind::Token
-        | Kind::JoinToken
-        | Kind::Tombstone
-        | Kind::RecoveryRecipient
-        | Kind::Claim
-        | Kind::Rollout
-        | Kind::Job
-        | Kind::PushedImage
-        | Kind::AcmeAccount
-        | Kind::InternalAuthority
-        | Kind::BackupSettings
-        | Kind::BackupResult
-        | Kind::AlertTarget
-        | Kind::AlertSilence
-        | Kind::AlertState
-        | Kind::DashboardSite
-        | Kind::DashboardLogin
-        | Kind::DnsZone
-        | Kind::DnsName
-        | Kind::GitSource
-        | Kind::GitRun
-        | Kind::SsoProvider => Vec::new(),
+    fn replace(&mut self, old: &Part, new: &Part) {
+        let changed =
+            new.records.iter().filter(|own| !old.get(own.key()).is_some_and(|sent| needs_no_update(own, sent)));
+        self.difference.changed.extend(changed.map(|own| (owned_key(own), own.clone())));
+        self.difference.removed.extend(old.records.iter().filter(|sent| new.get(sent.key()).is_none()).map(owned_key));
+        new.topics.iter().filter(|topic| old.topics.binary_search(topic).is_err()).for_each(|topic| self.hold(topic));
+        old.topics
+            .iter()
+            .filter(|topic| new.topics.binary_search(topic).is_err())
+            .for_each(|topic| self.release(topic));
     }
-}
 
-/// A worker has all revisions of its own deployments, so that it keeps their images for a rollback.
-fn revision_keys(view: &View, scope: &Scope<'_>) -> Vec<String> {
-    let mut keys =
-        keys_of(scope.own_deployments.iter().flat_map(|name| view.of_deployment::<DeploymentRevision>(name)));
-    for deployment in scope.deployments.iter().filter_map(|name| view.get::<Deployment>(name.as_str())) {
-        keys.push(DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
+    fn hold(&mut self, topic: &Topic) {
+        if let Some((users, _)) = self.topics.get_mut(topic) {
+            *users += 1;
+            return;
+        }
+        let part = Part::of_topic(self.view, self.worker.id, topic);
+        self.replace(&Part::default(), &part);
+        self.topics.insert(topic.clone(), (1, part));
+        self.difference.dropped_topics.remove(topic);
+        self.difference.new_topics.insert(topic.clone());
     }
-    for replica in scope.replicas.iter().filter(|replica| !scope.own_deployments.contains(&replica.deployment)) {
-        let revisions = replica.outgoing_revision.into_iter().chain([replica.revision]);
-        keys.extend(revisions.map(|revision| DeploymentRevision::key_of(&replica.deployment, revision)));
-    }
-    keys
-}
 
-fn external_secrets<'a>(found: &ServiceOnNode<'a>) -> impl Iterator<Item = String> + use<'a> {
-    let spec = &found.revision.spec;
-    let mounted = found.service.container.secrets.iter().filter_map(|mount| spec.secrets.get(&mount.source));
-    mounted.filter_map(|own| if let SecretSource::External(name) = &own.source { Some(name.to_string()) } else { None })
+    fn release(&mut self, topic: &Topic) {
+        let Some((users, part)) = self.topics.get_mut(topic) else { return };
+        *users -= 1;
+        if *users > 0 {
+            return;
+        }
+        let part = std::mem::take(part);
+        self.topics.remove(topic);
+        self.replace(&part, &Part::default());
+        self.difference.new_topics.remove(topic);
+        self.difference.dropped_topics.insert(topic.clone());
+    }
 }

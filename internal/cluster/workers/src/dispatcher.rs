@@ -1,23 +1,21 @@
 //! Serves the workers on a manager: streams their assignments, and commits their transactions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_consensus::{ReplicatedStore, Runtime, TokioRuntime};
-use jaco_controlplane::Encryption;
+use jaco_controlplane::{Encryption, WorkerKeys};
 use jaco_proto::v1;
 use jaco_proto::v1::proposal_outcome::Outcome;
-use jaco_state::{Clock, Entry, Event, Leadership, ProposeError, Store, Transaction, View, WatchFrom, commit};
+use jaco_state::{Clock, Entry, Leadership, ProposeError, Store, Transaction, View, WatchFrom, commit};
 use jaco_types::{Actor, ErrorCode, NodeId, Stored, UserError, VolumeTransfer};
 use tokio::sync::Semaphore;
 
-use crate::assignment::Assignment;
+use crate::assignment::{Assignment, Difference};
 use crate::projection::project;
 use crate::subscriptions::{Subscription, Subscriptions};
-use crate::topics::Topic;
 
 /// An update is split into messages of about this size. A single record may be as large again.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -78,16 +76,8 @@ impl<R: Runtime> Dispatcher<R> {
 
     async fn wake_streams(&self) {
         let mut watcher = self.store.watch(WatchFrom::Now);
-        while let Some(event) = watcher.next().await {
-            let topics = match event {
-                Event::Snapshot(_) => BTreeSet::from([Topic::AllWorkers]),
-                Event::Batch(_) if self.subscriptions.is_empty() => continue,
-                Event::Batch(batch) => {
-                    let view = self.store.view();
-                    batch.changes.iter().flat_map(|change| Topic::of_change(&view, change)).collect()
-                }
-            };
-            self.subscriptions.notify(&topics);
+        while watcher.next().await.is_some() {
+            self.subscriptions.notify(&self.store);
         }
     }
 
@@ -179,41 +169,30 @@ impl<R: Runtime> Sender<R> {
     async fn compute(&mut self) -> Result<Option<(View, Vec<v1::AssignedRecord>)>, UserError> {
         let Dispatcher { store, encryption, computing, .. } = &self.dispatcher;
         let permit = Arc::clone(computing).acquire_owned().await;
-        let (view, sent) = (store.view(), self.sent.take().unwrap_or_default());
-        let (node, encryption, own_view) = (self.node, encryption.clone(), view.clone());
+        let changes = self.subscription.take_changes(store);
+        let (view, mut assignment) = (changes.view.clone(), self.sent.take().unwrap_or_default());
+        let (node, encryption) = (self.node, encryption.clone());
         let computed = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            update(&own_view, node, &encryption, &sent)
+            let (_permit, view) = (permit, &changes.view);
+            let worker = view.worker(node)?;
+            let difference = assignment.update(view, worker, changes.candidates(), &changes.topics);
+            let records = encode(&difference, node, &encryption.for_worker(view, worker));
+            Some((assignment, difference, records))
         });
         let computed = computed.await.map_err(|error| UserError::internal("cannot compute the assignment", error))?;
-        let Some((mut assignment, records)) = computed? else { return Ok(None) };
-        // A new topic may have changed before this stream subscribed to it.
-        if self.subscription.set(std::mem::take(&mut assignment.topics)) && store.view().index() > view.index() {
-            self.subscription.changed.notify_one();
-        }
+        let Some((assignment, difference, records)) = computed else { return Ok(None) };
+        self.subscription.follow(&view, difference);
         self.sent = Some(assignment);
-        Ok(Some((view, records)))
+        Ok(Some((view, records?)))
     }
 }
 
-/// Returns a worker's assignment and its differences from `sent`, or `None` if the node is not a worker.
-pub(crate) fn update(
-    view: &View,
-    node: NodeId,
-    encryption: &Encryption,
-    sent: &Assignment,
-) -> Result<Option<(Assignment, Vec<v1::AssignedRecord>)>, UserError> {
-    let Some(worker) = view.worker(node) else { return Ok(None) };
-    let assignment = Assignment::of(view, worker);
-    let removed = assignment.removed_since(sent);
-    let mut records = Vec::from_iter(removed.map(|(kind, key)| v1::AssignedRecord {
-        kind: *kind,
-        key: key.to_string(),
-        ..Default::default()
-    }));
-    let keys = encryption.for_worker(view, worker);
-    for assigned in assignment.changed_since(sent) {
-        let (record, body) = (&assigned.record, Some(project(assigned, node, &keys)?));
+fn encode(difference: &Difference, node: NodeId, keys: &WorkerKeys<'_>) -> Result<Vec<v1::AssignedRecord>, UserError> {
+    let removal =
+        |(kind, key): &(u32, Arc<str>)| v1::AssignedRecord { kind: *kind, key: key.to_string(), ..Default::default() };
+    let mut records = Vec::from_iter(difference.removed.iter().map(removal));
+    for assigned in difference.changed.values() {
+        let (record, body) = (&assigned.record, Some(project(assigned, node, keys)?));
         records.push(v1::AssignedRecord {
             kind: record.kind,
             key: record.key.to_string(),
@@ -221,7 +200,7 @@ pub(crate) fn update(
             body,
         });
     }
-    Ok(Some((assignment, records)))
+    Ok(records)
 }
 
 fn messages(view: &View, records: Vec<v1::AssignedRecord>) -> Vec<v1::AssignmentUpdate> {

@@ -1,10 +1,10 @@
 //! Gives each worker the part of the cluster state that it needs, which is its *assignment* (docs/adr/0048).
 //!
 //! ```text
-//! leader                                                        worker
-//! view ─▶ scope ─▶ assignment ─▶ projection ─▶ Dispatcher ═══▶ WorkerStore ─▶ runtime, network, ingress
-//!         what it   the records   redacts and   sends the       keeps them
-//!         works on  for that      re-encrypts   changes         on disk
+//! leader                                                                      worker
+//! view ─▶ scope ─▶ selection ─▶ assignment ─▶ projection ─▶ Dispatcher ═══▶ WorkerStore ─▶ runtime, network, ingress
+//!         what it   the records  finds the     redacts and   sends them      keeps them
+//!         works on  for that     changes       re-encrypts                   on disk
 //! ```
 //!
 //! [`WorkerStore`] implements [`jaco_state::Store`], so a worker runs the same components as a manager. Its writes go to
@@ -22,6 +22,7 @@ mod assignment;
 mod dispatcher;
 mod projection;
 mod scope;
+mod selection;
 mod store;
 mod subscriptions;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use jaco_controlplane::WorkerKeys;
 use jaco_types::{AWAITS_HEALTH_DETAIL, Entity, FINAL_DETAIL, NodeId, PERMANENT_DETAIL, UserError};
 
-use crate::assignment::Assigned;
+use crate::selection::Assigned;
 
 /// Returns the body of a record for this worker.
 pub(crate) fn project(assigned: &Assigned, node: NodeId, keys: &WorkerKeys<'_>) -> Result<Bytes, UserError> {

@@ -19,43 +19,67 @@ pub(crate) struct Scope<'a> {
     pub(crate) own_deployments: BTreeSet<&'a DeploymentName>,
     /// Those, and the deployments of which it needs only the active revision and some replicas.
     pub(crate) deployments: BTreeSet<&'a DeploymentName>,
-    pub(crate) replicas: Vec<&'a ReplicaDesired>,
+    /// The deployments of which it sees all replicas.
+    pub(crate) replicas_of: BTreeSet<&'a DeploymentName>,
+    /// The replicas of deployments other than its own, which it routes to or shares an external network with.
+    pub(crate) other_replicas: Vec<&'a ReplicaDesired>,
     /// The networks in which it has a subnet or needs one.
     pub(crate) networks: BTreeSet<NetworkScope>,
-    pub(crate) subnets: Vec<&'a Subnet>,
+    /// The networks of which it sees all subnets.
+    pub(crate) subnets_of: BTreeSet<&'a NetworkScope>,
     /// The Docker names of the volumes whose copies it sees on every node.
     pub(crate) volumes: BTreeSet<String>,
     pub(crate) copies: Vec<&'a VolumeCopy>,
     pub(crate) transfers: Vec<&'a VolumeTransfer>,
     /// This node, and those with which it replicates or transfers a volume.
     pub(crate) partners: BTreeSet<NodeId>,
-    /// The nodes to which it has a tunnel, and itself. This relation is symmetric, because a tunnel with one end would
-    /// be reported as a network fault.
+    /// The nodes to which it has a tunnel even without a common network, and itself. This relation is symmetric,
+    /// because a tunnel with one end would be reported as a network fault.
     pub(crate) peers: BTreeSet<NodeId>,
-    /// Those, and the other nodes that its records name. Without its record, a node would count as removed.
-    pub(crate) nodes: BTreeSet<NodeId>,
+}
+
+/// The active revisions that a worker may need without having a replica of them. They are the same for all workers, so
+/// the deployments are searched once and not for each worker.
+pub(crate) struct Candidates {
+    with_sandboxes: Vec<DeploymentName>,
+    with_host_reports: Vec<DeploymentName>,
+}
+
+impl Candidates {
+    pub(crate) fn of(view: &View) -> Candidates {
+        let mut found = Candidates { with_sandboxes: Vec::new(), with_host_reports: Vec::new() };
+        for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
+            if spec.services.values().any(|service| service.sandbox.is_some()) {
+                found.with_sandboxes.push(spec.name.clone());
+            }
+            if spec.services.values().any(|service| needs_host_report(spec, service)) {
+                found.with_host_reports.push(spec.name.clone());
+            }
+        }
+        found
+    }
 }
 
 impl<'a> Scope<'a> {
-    pub(crate) fn of(view: &'a View, node: &'a Node) -> Scope<'a> {
+    pub(crate) fn of(view: &'a View, node: &'a Node, candidates: &Candidates) -> Scope<'a> {
         let mut scope = Scope {
             node,
-            services: assigned_services(view, node),
+            services: services_among(view, node, candidates),
             own_deployments: BTreeSet::new(),
             deployments: BTreeSet::new(),
-            replicas: Vec::new(),
+            replicas_of: BTreeSet::new(),
+            other_replicas: Vec::new(),
             networks: BTreeSet::new(),
-            subnets: Vec::new(),
+            subnets_of: BTreeSet::new(),
             volumes: BTreeSet::new(),
             copies: Vec::new(),
             transfers: view.list::<VolumeTransfer>().filter(|transfer| transfer.involves(node.id)).collect(),
             partners: BTreeSet::from([node.id]),
             peers: BTreeSet::new(),
-            nodes: BTreeSet::new(),
         };
         scope.add_own_deployments(view);
         scope.add_networks(view);
-        scope.add_other_deployments(view);
+        scope.add_other_deployments(view, candidates);
         scope.add_copies(view);
         scope.add_users_of_preview_data(view);
         scope.add_nodes(view);
@@ -68,7 +92,7 @@ impl<'a> Scope<'a> {
         own.extend(view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment));
         own.extend(view.on_node::<ReplicaObserved>(node).map(|replica| &replica.deployment));
         // Replicas and `depends_on` refer to the other services of their deployment.
-        self.replicas.extend(own.iter().flat_map(|deployment| view.replicas_of(deployment)));
+        self.replicas_of.clone_from(own);
         own.extend(view.on_node::<VolumeCopy>(node).map(|copy| &copy.deployment));
         own.extend(view.on_node::<Sandbox>(node).map(|sandbox| &sandbox.deployment));
         own.extend(pairs_of(view, node).map(|volume| &volume.deployment));
@@ -80,17 +104,15 @@ impl<'a> Scope<'a> {
     fn add_networks(&mut self, view: &'a View) {
         let needed = view.services_on(self.node).flat_map(|found| found.revision.spec.networks_of(found.service));
         self.networks.extend(needed.map(|network| network.scope));
-        for own in view.on_node::<Subnet>(self.node.id) {
-            self.networks.insert(own.scope.clone());
-            self.subnets.extend(view.subnets_of(&own.scope));
-        }
+        self.subnets_of.extend(view.on_node::<Subnet>(self.node.id).map(|own| &own.scope));
+        self.networks.extend(self.subnets_of.iter().copied().cloned());
         if self.node.has_ingress {
-            self.subnets = view.list().collect();
+            self.subnets_of.extend(view.list::<Subnet>().map(|subnet| &subnet.scope));
         }
     }
 
-    fn add_other_deployments(&mut self, view: &'a View) {
-        let deployments = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    fn add_other_deployments(&mut self, view: &'a View, candidates: &Candidates) {
+        let deployments = candidates.with_host_reports.iter().filter_map(|name| view.active_spec(name));
         let is_candidate = |spec: &&DeploymentSpec| {
             let mut services = spec.services.values();
             services.any(|service| needs_host_report(spec, service) && is_allowed(self.node, service))
@@ -99,7 +121,7 @@ impl<'a> Scope<'a> {
         if self.node.has_ingress {
             let routed = view.list::<Route>().map(|route| &route.deployment);
             let served = BTreeSet::from_iter(routed.chain(view.list::<PortRoute>().map(|port| &port.deployment)));
-            self.replicas.extend(served.iter().flat_map(|deployment| view.replicas_of(deployment)));
+            self.other_replicas.extend(served.iter().flat_map(|deployment| view.replicas_of(deployment)));
             self.deployments.extend(served);
         }
         if self.networks.iter().all(|network| network.deployment.is_some()) {
@@ -115,7 +137,7 @@ impl<'a> Scope<'a> {
                     replica.revision == revision.revision
                         && spec.services.get(&replica.service).is_some_and(shares_network)
                 };
-                self.replicas.extend(view.replicas_of(&spec.name).filter(is_neighbor));
+                self.other_replicas.extend(view.replicas_of(&spec.name).filter(is_neighbor));
                 self.deployments.insert(&spec.name);
             }
         }
@@ -151,17 +173,10 @@ impl<'a> Scope<'a> {
     fn add_nodes(&mut self, view: &'a View) {
         let is_peer_of_all = |other: &&Node| other.serves_ingress() || self.node.has_ingress;
         self.peers.extend(view.list::<Node>().filter(is_peer_of_all).map(|other| other.id));
-        self.peers.extend(self.subnets.iter().map(|subnet| subnet.node));
         self.partners
             .extend(pairs_of(view, self.node.id).flat_map(|own| [own.pair.primary.node, own.pair.standby.node]));
         self.peers.extend(&self.partners);
         self.partners.extend(self.transfers.iter().flat_map(|own| own.source.into_iter().chain([own.destination])));
-        self.nodes = self.peers.clone();
-        self.nodes.extend(self.replicas.iter().map(|replica| replica.node));
-        let observed = self.replicas.iter().filter_map(|replica| view.get::<ReplicaObserved>(replica.id.as_str()));
-        self.nodes.extend(observed.map(|replica| replica.node));
-        self.nodes.extend(self.copies.iter().map(|copy| copy.node));
-        self.nodes.extend(&self.partners);
     }
 }
 
@@ -181,12 +196,20 @@ pub(crate) fn needs_host_report(spec: &DeploymentSpec, service: &ServiceSpec) ->
 /// Returns the services whose secrets, files and images a worker receives: those that it [may start](View::services_on),
 /// the sandbox templates, and those of the volumes that it is receiving. A service may be listed more than once.
 pub fn assigned_services<'a>(view: &'a View, node: &'a Node) -> Vec<ServiceOnNode<'a>> {
+    services_among(view, node, &Candidates::of(view))
+}
+
+fn services_among<'a>(view: &'a View, node: &'a Node, candidates: &Candidates) -> Vec<ServiceOnNode<'a>> {
     let transfers = view.list::<VolumeTransfer>().filter(|transfer| transfer.destination == node.id);
     let arriving =
         transfers.flat_map(|transfer| &transfer.volumes).chain(pairs_of(view, node.id).map(|own| &own.volume));
     let arriving = Vec::from_iter(arriving);
     let mut services = Vec::from_iter(view.services_on(node));
-    for deployment in view.list::<Deployment>() {
+    let deployments: Vec<&Deployment> = match arriving.is_empty() {
+        true => candidates.with_sandboxes.iter().filter_map(|name| view.get(name.as_str())).collect(),
+        false => view.list().collect(),
+    };
+    for deployment in deployments {
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let Some(revision) = view.get::<DeploymentRevision>(&key) else { continue };
         for (name, service) in &revision.spec.services {

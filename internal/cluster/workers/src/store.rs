@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_fs::Durability;
 use jaco_proto::v1::proposal_outcome::Outcome;
@@ -27,6 +27,7 @@ use tokio_stream::wrappers::WatchStream;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A call is retried until this long after the last contact with a quorum, which allows for an election.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_BATCHED_MESSAGES: usize = 64;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
@@ -82,7 +83,7 @@ pub struct WorkerStore(Arc<Inner>);
 
 struct Inner {
     hub: Hub,
-    file: PathBuf,
+    file: Option<PathBuf>,
     client: Arc<dyn LeaderClient>,
     leader: watch::Sender<Option<Leader>>,
     /// The lowest log index that a caller is waiting for, unless the view has reached it.
@@ -99,6 +100,15 @@ impl WorkerStore {
             tracing::warn!(%error, file = %file.display(), "cannot read the saved assignment; waiting for a manager");
             View::empty()
         });
+        WorkerStore::with(view, Some(file), client)
+    }
+
+    /// Creates a store that does not save its assignment, for a simulated worker.
+    pub fn in_memory(client: Arc<dyn LeaderClient>) -> WorkerStore {
+        WorkerStore::with(View::empty(), None, client)
+    }
+
+    fn with(view: View, file: Option<PathBuf>, client: Arc<dyn LeaderClient>) -> WorkerStore {
         WorkerStore(Arc::new(Inner {
             hub: Hub::new(view, HubLimits::default()),
             file,
@@ -153,24 +163,31 @@ impl WorkerStore {
     async fn receive(&self, leader: &Leader) -> Result<(), String> {
         let wanted = WatchStream::new(self.0.wanted.subscribe());
         let requests = wanted.map(|index| v1::AssignmentRequest { index }.encode_to_vec().into()).boxed();
-        let mut messages = self.0.client.assignment(leader, requests).await.map_err(|error| error.to_string())?;
+        let messages = self.0.client.assignment(leader, requests).await.map_err(|error| error.to_string())?;
+        // The updates that arrive while one is being saved are saved together.
+        let mut batches = messages.ready_chunks(MAX_BATCHED_MESSAGES);
         let (mut is_first, mut records) = (true, Vec::new());
-        while let Some(message) = messages.try_next().await.map_err(|error| error.to_string())? {
-            let update = v1::AssignmentUpdate::decode(message).map_err(|error| error.to_string())?;
-            let received =
-                |v1::AssignedRecord { kind, key, version, body }| ReceivedRecord { kind, key, version, body };
-            records.extend(update.records.into_iter().map(received));
-            if update.has_more {
-                continue;
+        while let Some(batch) = batches.next().await {
+            let mut complete = None;
+            for message in batch {
+                let message = message.map_err(|error| error.to_string())?;
+                let update = v1::AssignmentUpdate::decode(message).map_err(|error| error.to_string())?;
+                let received =
+                    |v1::AssignedRecord { kind, key, version, body }| ReceivedRecord { kind, key, version, body };
+                records.extend(update.records.into_iter().map(received));
+                if !update.has_more {
+                    let position = EntryMeta { index: update.index, term: update.term, time_ms: update.time_ms };
+                    complete = Some((position, records.len()));
+                }
             }
-            if update.index < self.view().index() {
+            let Some((position, count)) = complete else { continue };
+            if position.index < self.view().index() {
                 tracing::warn!(
                     "the leader's cluster state is older than this node's; was it restored from a snapshot?"
                 );
                 return Ok(());
             }
-            let position = EntryMeta { index: update.index, term: update.term, time_ms: update.time_ms };
-            self.apply(position, std::mem::take(&mut records), std::mem::take(&mut is_first)).await;
+            self.apply(position, records.drain(..count).collect(), std::mem::take(&mut is_first)).await;
         }
         Ok(())
     }
@@ -180,8 +197,8 @@ impl WorkerStore {
         let has_changes = !records.is_empty();
         let view = before.with_received(position, records);
         // Save it before the node acts on it. Otherwise, a reboot could restart a container that has been removed.
-        if has_changes {
-            let (file, view) = (self.0.file.clone(), view.clone());
+        if let Some(file) = self.0.file.clone().filter(|_| has_changes) {
+            let view = view.clone();
             let saved = tokio::task::spawn_blocking(move || save(&file, &view)).await;
             if let Err(error) = saved.unwrap_or_else(|error| Err(error.into())) {
                 tracing::warn!(%error, "cannot save the assignment; after a restart, this node begins with an older one");

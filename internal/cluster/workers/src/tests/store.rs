@@ -168,3 +168,17 @@ async fn a_worker_sees_the_deployment_that_protects_the_volume_of_an_ended_previ
     rig.write(|all| deployed(keeper).put_into(all)).await;
     assert!(!web.store.view().is_data_of_ended_preview(&copy));
 }
+
+#[tokio::test(start_paused = true)]
+async fn operations_leave_out_the_workers_that_they_do_not_concern() {
+    let rig = Rig::start().await;
+    let report = |node, projects: &[&str]| jaco_types::HostPaths {
+        node,
+        exists: Default::default(),
+        compose_projects: projects.iter().map(ToString::to_string).collect(),
+    };
+    rig.write(|all| _ = all.put(report(NodeId(1), &[])).put(report(WEB, &[])).put(report(DB, &["old"]))).await;
+    let view = rig.view();
+    assert_eq!(Vec::from_iter(view.possible_compose_hosts().map(|node| node.id.0)), [1, 2, 3, DB.0, VAULT.0]);
+    assert_eq!(view.nodes_concerning(&deployment_name("bank")), [1, 2, 3, VAULT.0].map(NodeId).into());
+}

@@ -1,12 +1,15 @@
-//! Checks the invariant that lets the dispatcher skip workers: an assignment changes only if one of its topics does.
+//! Checks the invariant that lets the dispatcher skip work: an assignment changes only where one of its topics does.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::{Store, Transaction, View, Write};
 use jaco_testkit::{delete_and_restore_each_record, empty_store, sandbox};
-use jaco_types::{Actor, Node, VolumeCopy, VolumeTransfer};
+use jaco_types::{Actor, Node, NodeId, ServiceName, VolumeCopy, VolumeTransfer};
 
 use super::rig::{DB, Rig, VAULT, WEB};
 use crate::assignment::Assignment;
 use crate::dispatcher::expire_transfers;
+use crate::scope::Candidates;
 use crate::topics::Topic;
 
 fn transfer(started_at_ms: u64) -> VolumeTransfer {
@@ -20,8 +23,31 @@ fn transfer(started_at_ms: u64) -> VolumeTransfer {
     }
 }
 
+type Content = (Vec<u8>, BTreeSet<ServiceName>, bool);
+
+/// What a worker and its subscription know after a series of updates.
+#[derive(Default, Debug, PartialEq)]
+struct Received {
+    records: BTreeMap<(u32, String), Content>,
+    topics: BTreeSet<Topic>,
+}
+
+impl Received {
+    /// Returns whether a record has changed.
+    fn update(&mut self, assignment: &mut Assignment, view: &View, node: &Node, topics: &BTreeSet<Topic>) -> bool {
+        let difference = assignment.update(view, node, &Candidates::of(view), &(topics & &self.topics));
+        difference.removed.iter().for_each(|(kind, key)| _ = self.records.remove(&(*kind, key.to_string())));
+        for ((kind, key), own) in &difference.changed {
+            let value = (own.record.body.to_vec(), own.services.clone(), own.has_routes);
+            self.records.insert((*kind, key.to_string()), value);
+        }
+        self.topics = &(&self.topics - &difference.dropped_topics) | &difference.new_topics;
+        !difference.changed.is_empty() || !difference.removed.is_empty()
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn every_change_to_an_assignment_has_one_of_its_topics() {
+async fn updating_only_the_changed_topics_gives_the_complete_assignment() {
     let rig = Rig::start().await;
     let copy = VolumeCopy::new("bank_data".to_owned(), VAULT, "bank".parse().unwrap(), "data".to_owned());
     rig.write(|all| {
@@ -33,16 +59,21 @@ async fn every_change_to_an_assignment_has_one_of_its_topics() {
     let writes = rig.view().records().map(|record| Write::Put(record.entity.clone().unwrap())).collect();
     store.commit(Transaction { writes, ..Transaction::new(Actor::System) }).unwrap();
     let (mut before, mut skipped, mut changed) = (store.view(), 0, 0);
+    let mut workers = BTreeMap::<NodeId, (Assignment, Received)>::new();
     delete_and_restore_each_record(&store, |view: &View, step| {
         let changes = view.changes_since(&before);
-        let topics = Vec::from_iter(changes.iter().flat_map(|change| Topic::of_change(view, change)));
-        for node in [WEB, DB, VAULT] {
-            let Some((old, new)) = before.worker(node).zip(view.worker(node)) else { continue };
-            let (old, new) = (Assignment::of(&before, old), Assignment::of(view, new));
-            let has_changed = new.changed_since(&old).count() + new.removed_since(&old).count() > 0;
-            let is_woken = topics.iter().any(|topic| old.topics.contains(topic));
-            assert!(is_woken || (!has_changed && new.topics.is_subset(&old.topics)), "{node} misses that {step}");
-            (skipped, changed) = (skipped + usize::from(!is_woken), changed + usize::from(has_changed));
+        let topics = BTreeSet::from_iter(changes.iter().flat_map(|change| Topic::of_change(view, change)));
+        workers.retain(|node, _| view.worker(*node).is_some());
+        for node in [WEB, DB, VAULT].into_iter().filter_map(|node| view.worker(node)) {
+            let (assignment, received) = workers.entry(node.id).or_default();
+            if received.topics.is_empty() || !received.topics.is_disjoint(&topics) {
+                changed += usize::from(received.update(assignment, view, node, &topics));
+            } else {
+                skipped += 1;
+            }
+            let mut complete = Received::default();
+            complete.update(&mut Assignment::default(), view, node, &topics);
+            assert!(*received == complete, "{} misses that {step}", node.id);
         }
         before = view.clone();
     });
