@@ -29,6 +29,8 @@ pub struct Enrollment {
     pub(crate) encryption: Encryption,
     /// Validity period of node certificates.
     validity: Duration,
+    /// Held during a join. Any two joins conflict, so most of a large batch would otherwise run out of attempts.
+    joining: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A machine's request to join the cluster.
@@ -70,7 +72,7 @@ pub struct Joined {
 impl Enrollment {
     /// Creates an instance that signs with the CA key, which it decrypts from the cluster state.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, encryption: Encryption) -> Self {
-        Enrollment { store, clock, encryption, validity: NODE_CERTIFICATE_VALIDITY }
+        Enrollment { store, clock, encryption, validity: NODE_CERTIFICATE_VALIDITY, joining: Arc::default() }
     }
 
     /// Overrides [`NODE_CERTIFICATE_VALIDITY`], so that a test can observe many renewals.
@@ -129,6 +131,7 @@ impl Enrollment {
                 }
             }
         };
+        let _one_at_a_time = self.joining.lock().await;
         update(&*self.store, Retry::default(), plan)
             .await
             .map_err(jaco_state::UpdateError::<UserError>::into_user_error)?;

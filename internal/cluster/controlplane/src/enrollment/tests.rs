@@ -71,6 +71,23 @@ async fn a_token_admits_one_node_and_a_retry_gets_the_same_response() {
     assert_eq!(fixture.store.view().count::<Node>(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_hundred_nodes_join_at_the_same_time() {
+    let mut fixture = Fixture::new();
+    let cluster = jaco_testkit::MemoryCluster::start(1, 3).await.unwrap();
+    let leader = cluster.store(cluster.leader().unwrap()).unwrap().clone();
+    let writes = fixture.founded.first.writes.clone();
+    leader.propose(Transaction { writes, ..Transaction::new(jaco_types::Actor::System) }).await.unwrap();
+    fixture.enrollment.store = Arc::new(leader);
+    let fixture = &fixture;
+    let join = async |id: u64| {
+        let (hash, key) = (fixture.token().await, PrivateKey::generate().unwrap());
+        fixture.join(&hash, id, &format!("n{id}"), &key).await.err()
+    };
+    let failures = futures_util::future::join_all((10..110).map(join)).await;
+    assert_eq!(Vec::from_iter(failures.into_iter().flatten()), []);
+}
+
 #[tokio::test]
 async fn a_node_below_the_feature_level_is_rejected_and_its_token_stays_valid() {
     let mut fixture = Fixture::new();
