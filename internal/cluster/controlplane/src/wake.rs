@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use jaco_state::{Store, WatchFrom};
-use jaco_task::Wake;
-use jaco_types::Component;
+use jaco_task::{PassLimiter, Wake};
+use jaco_types::{Component, ReplicaDesired};
 
 /// Watches the store until it stops. Also wakes the loop when changes may have been missed.
 ///
@@ -13,15 +13,23 @@ use jaco_types::Component;
 pub async fn wake_on_changes(store: Arc<dyn Store>, wake: Wake, component: Component) {
     let mut leadership_gained = store.leadership_gained();
     let mut watcher = store.watch(WatchFrom::Now);
+    // Most passes read the whole cluster, and only these two are needed to recover from a failure.
+    let is_urgent = matches!(component, Component::Scheduler | Component::Membership);
+    let mut limiter = (!is_urgent).then(PassLimiter::for_large_clusters);
     loop {
         tokio::select! {
             biased;
             Ok(()) = leadership_gained.changed() => wake.notify(),
             event = watcher.next() => {
                 let Some(event) = event else { return };
-                if event.wakes(component) {
-                    wake.notify();
+                if !event.wakes(component) {
+                    continue;
                 }
+                if let Some(limiter) = &mut limiter {
+                    limiter.acquire(store.view().count::<ReplicaDesired>()).await;
+                    while watcher.try_next().is_some() {}
+                }
+                wake.notify();
             }
         }
     }

@@ -32,6 +32,7 @@ use crate::error::{IsolationError, LoopError};
 use crate::firewall;
 use crate::host::Host;
 use crate::interfaces::{BRIDGE_PREFIX, MESH};
+use crate::mesh::config::Peer;
 use crate::netlink::Received;
 use crate::netlink::events::Events;
 use crate::netlink::links::{changed_link_name, down_link_name, is_floating_ip_event};
@@ -57,6 +58,9 @@ struct Components {
 struct MainPass {
     components: Components,
     limiter: PassLimiter,
+    /// Limits the passes that change the mesh, which rewrites every peer and lists every route.
+    mesh_limiter: PassLimiter,
+    peers: watch::Receiver<Vec<Peer>>,
 }
 
 impl LoopBody for MainPass {
@@ -67,6 +71,9 @@ impl LoopBody for MainPass {
         // Bypass the rate limit on passes if another process may have removed the isolation rules.
         if !self.components.host.check_table.load(Ordering::Relaxed) {
             self.limiter.acquire(replicas).await;
+            if self.peers.borrow_and_update().has_changed() {
+                self.mesh_limiter.acquire(replicas).await;
+            }
         }
         self.components.finish_pass(self.components.host.sync().await)
     }
@@ -86,8 +93,12 @@ pub(crate) fn spawn(
             .backoff(FAST_BACKOFF)
             .debounce(Duration::from_millis(5), Duration::from_millis(50))
     };
-    let body =
-        MainPass { components: components.clone(), limiter: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL) };
+    let body = MainPass {
+        components: components.clone(),
+        limiter: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL),
+        mesh_limiter: PassLimiter::for_large_clusters(),
+        peers: host.peers.subscribe(),
+    };
     components.spawn(supervisor, fast("network"), body, Components::wake_main_loop);
     let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), RESYNC_INTERVAL);
     components.spawn(supervisor, slow("network-bridges"), body, async |components, wake| {

@@ -18,7 +18,7 @@ use super::secrets::{Decryptor, TableSecrets};
 use super::table::Table;
 
 /// Maximum interval between cache writes while changes keep arriving. The cache is read only at the next startup.
-const MAX_CACHE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_CACHE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A routing table, with the state that it reflects.
 #[derive(Debug, Clone, Default)]
@@ -65,7 +65,7 @@ impl RouteFeed {
     }
 
     /// Updates the table whenever the cluster state changes, until `stop` is canceled or the store stops. A change
-    /// takes effect within 200 ms. The last table is on disk when this returns.
+    /// takes effect within 200 ms, unless thousands of endpoints keep changing. The last table is on disk when this returns.
     ///
     /// The cached table stays active until the store (this node's copy of the cluster state) contains the `ClusterMeta`
     /// record, because the store is not populated before that. After a restart, start this loop only once the store has
@@ -82,6 +82,8 @@ impl RouteFeed {
     async fn watch_state(&self, store: &dyn Store, local_node: NodeId, tables: watch::Sender<Arc<Table>>) {
         let mut watcher = store.watch(WatchFrom::Now);
         let mut limiter = PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL);
+        // Sending a changed table to the data plane, and compiling it there, costs several times as much as rendering it.
+        let mut change_limiter = PassLimiter::for_large_clusters();
         let mut renderer = Renderer::default();
         let mut pings = self.pings.subscribe();
         renderer.pings.clone_from(&pings.borrow());
@@ -98,7 +100,9 @@ impl RouteFeed {
             limiter.acquire(store.view().count::<ReplicaDesired>()).await;
             while watcher.try_next().is_some() {}
             if let Some(table) = self.publish(&store.view(), local_node, &mut renderer) {
+                let endpoints = table.backends.iter().map(|backend| backend.endpoints.len()).sum();
                 tables.send_replace(table);
+                change_limiter.acquire(endpoints).await;
             }
         }
     }

@@ -61,7 +61,8 @@ pub(super) trait Wire {
 /// The encrypted connection to one peer.
 struct Tunnel {
     peer: Peer,
-    protocol: Tunn,
+    /// Boxed, because it has several kilobytes, and each change of the peers moves every tunnel.
+    protocol: Box<Tunn>,
     /// The source address of the peer's last authenticated packet.
     endpoint: SocketAddr,
     /// When this node last initiated or retried a handshake.
@@ -105,7 +106,7 @@ impl Tunnels {
                 Some(tunnel) if tunnel.peer.endpoint == peer.endpoint => Tunnel { peer, ..tunnel },
                 Some(tunnel) => Tunnel { endpoint: peer.endpoint, peer, ..tunnel },
                 None => Tunnel {
-                    protocol: self.new_protocol(peer.key),
+                    protocol: Box::new(self.new_protocol(peer.key)),
                     endpoint: peer.endpoint,
                     peer,
                     handshake_sent_at: None,
