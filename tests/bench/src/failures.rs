@@ -2,7 +2,7 @@
 //! Docker Swarm.
 //!
 //! Every trial gets a new cluster, because a cluster remembers past failures. A trial mostly waits, so the four trials
-//! of a fault run concurrently, each in its own lab. `k:jaco`, `k:replicated` and `k:swarm` select one side, and
+//! of a fault run concurrently, each in its own lab. `k:jaco`, `k:replicated`, `k:workers` and `k:swarm` select one side, and
 //! names such as `k:power-cut` select faults. `k:follower` or `k:leader` halves the load, for a machine on which four recoveries
 //! starve each other.
 
@@ -21,7 +21,10 @@ use crate::swarm::test_cluster::Side;
 use crate::{Settings, progress};
 
 const TITLE: &str = "(k) client impact of failures";
-const SIDES: [(Side, &str); 3] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm"), (Side::Jaco, REPLICATED)];
+const SIDES: [(Side, &str); 4] =
+    [(Side::Jaco, "jaco"), (Side::Swarm, "swarm"), (Side::Jaco, REPLICATED), (Side::Jaco, WORKERS)];
+/// JACO on three managers and two workers.
+const WORKERS: &str = "workers";
 /// JACO with the database on a replicated volume.
 const REPLICATED: &str = "replicated";
 /// The stand-in for DRBD uses neither the host's disk nor the mesh, so other faults would not affect it as they should.
@@ -53,11 +56,12 @@ const HEADER: [&str; 10] = [
 
 /// The names of the orchestrators, roles and faults.
 pub(crate) const MEASUREMENTS: &[&str] = &{
-    let mut names = [SIDES[0].1; Fault::ALL.len() + 5];
+    let mut names = [SIDES[0].1; Fault::ALL.len() + 6];
+    names[5] = WORKERS;
     (names[1], names[2], names[3], names[4]) = (SIDES[1].1, SIDES[2].1, ROLES[0].1, ROLES[1].1);
     let mut position = 0;
     while position < Fault::ALL.len() {
-        names[position + 5] = Fault::ALL[position].1;
+        names[position + 6] = Fault::ALL[position].1;
         position += 1;
     }
     names
@@ -92,11 +96,14 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             if side == Side::Swarm && matches!(fault, Fault::DaemonKilled | Fault::DaemonFrozen) {
                 continue;
             }
-            let is_replicated = side_name == REPLICATED;
+            let (is_replicated, has_workers) = (side_name == REPLICATED, side_name == WORKERS);
             let applies =
                 |target: &&Target| !is_replicated || (target.has_database && REPLICATED_FAULTS.contains(&fault));
-            let targets =
-                Vec::from_iter(targets.iter().filter(applies).map(|target| Target { is_replicated, ..*target }));
+            let targets = Vec::from_iter(targets.iter().filter(applies).map(|target| Target {
+                is_replicated,
+                has_workers,
+                ..*target
+            }));
             let trials = Vec::from_iter(targets.iter().map(|target| Trial::prepare(side, *target, disk.path())));
             for (target, result) in targets.iter().zip(run_concurrently(trials, fault)) {
                 match result {

@@ -33,6 +33,12 @@ pub(crate) fn start_lab_with(title: &str, options: LabOptions, report: &mut Repo
     Ok(Some(lab))
 }
 
+/// Adds the hosts after the first three as workers.
+pub(crate) fn add_workers(lab: &Lab) -> anyhow::Result<()> {
+    let mut hosts = lab.hosts().iter().skip(HOSTS);
+    hosts.try_for_each(|host| join(lab.host(1), host, &JacodOptions::default(), true))
+}
+
 /// Forms a cluster from the first three hosts.
 pub(crate) fn form(lab: &Lab) -> anyhow::Result<()> {
     form_with(lab, &JacodOptions::default()).map(drop)
@@ -43,16 +49,18 @@ pub(crate) fn form_with(lab: &Lab, options: &JacodOptions) -> anyhow::Result<Str
     let first = lab.host(1);
     first.start_jacod(options)?;
     let initialized = first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
-    let peer = format!("{}:7000", first.address());
-    for number in 2..=HOSTS {
-        let host = lab.host(number);
-        host.start_jacod(options)?;
-        let issued = first.jaco_json(&["node", "issue-join-token"])?;
-        let token = issued["token"].as_str().context("no token was issued")?;
-        host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token])?;
-        wait_until_ready(first, host)?;
-    }
+    (2..=HOSTS).try_for_each(|number| join(first, lab.host(number), options, false))?;
     Ok(initialized["recovery_key"].as_str().context("no recovery key")?.to_owned())
+}
+
+fn join(first: &Host, host: &Host, options: &JacodOptions, is_worker: bool) -> anyhow::Result<()> {
+    host.start_jacod(options)?;
+    // Part r also runs releases that have no `--role`.
+    let role: &[&str] = if is_worker { &["--role", "worker"] } else { &[] };
+    let issued = first.jaco_json(&[&["node", "issue-join-token"], role].concat())?;
+    let (token, peer) = (issued["token"].as_str().context("no token was issued")?, format!("{}:7000", first.address()));
+    host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token])?;
+    wait_until_ready(first, host)
 }
 
 /// Waits until `observer` reports a host as ready.

@@ -108,6 +108,7 @@ const MEASUREMENTS: &[(char, &[&str])] = &[
     ('m', https::MEASUREMENTS),
     ('n', &["projects", "pgbench"]),
     ('p', swarm::MEASUREMENTS),
+    ('z', size::MEASUREMENTS),
 ];
 
 fn main() -> ExitCode {

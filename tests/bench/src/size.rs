@@ -1,17 +1,20 @@
 //! (z) Measures how the leader's load and command latencies scale with the cluster size.
 //!
-//! Each size is a lab of real daemons with fake Docker daemons that run nothing. `BENCH_NODES=5,50` sets the sizes.
+//! Each size is a lab of real daemons with fake Docker daemons that run nothing. In `z:managers`, every node is a
+//! manager, and `BENCH_NODES=5,50` sets the sizes. For the other measurements, see [`workers`].
 
 mod engine;
 mod fake_docker;
 mod figures;
+mod simulated;
 mod test_cluster;
+mod workers;
 mod workload;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_lab::{Host, LockError, need};
+use jaco_lab::{Host, JacodOptions, LockError, need};
 
 use crate::clock::timed;
 use crate::idle::wait;
@@ -20,9 +23,11 @@ use crate::report::Report;
 use crate::stats::median;
 use crate::{Settings, progress};
 use figures::{Measured, Quantity};
-use test_cluster::{TestCluster, retry_jaco};
+use test_cluster::{TestCluster, retry_jaco, start_daemons};
 use workload::{REPLICAS_PER_NODE, SMALL};
 
+/// The measurements that can run individually.
+pub(crate) const MEASUREMENTS: &[&str] = &["managers", "real-workers", "simulated-workers"];
 /// The daemon samples its containers once per window.
 const WINDOW: Duration = Duration::from_secs(10);
 /// The work for a change continues briefly after the command exits.
@@ -37,12 +42,19 @@ struct CpuUsage {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let default = if settings.quick { "3,6" } else { "5,50" };
-    let sizes = parse_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
     if let Err(error) = need(&[]) {
         report.skip("(z) cluster size", format!("{error:#}"));
         return Ok(());
     }
+    if settings.wants("managers") {
+        measure_managers(settings, report)?;
+    }
+    workers::run(settings, report)
+}
+
+fn measure_managers(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    let default = if settings.quick { "3,6" } else { "5,50" };
+    let sizes = parse_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
     let mut all = Vec::new();
     for nodes in sizes {
         let (title, mut measured) = (format!("(z) a cluster of {nodes} nodes"), Measured::new(nodes));
@@ -74,9 +86,11 @@ fn parse_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
 }
 
 fn measure(settings: &Settings, site: &TestCluster, measured: &mut Measured) -> anyhow::Result<()> {
-    site.start_daemons().context("starting the daemons")?;
+    // A daemon that is waiting for a shared CPU must not lose its replicas.
+    let options = JacodOptions::default().set("node_down_after", "2m");
+    start_daemons(site.hosts(), &options).context("starting the daemons")?;
     progress("  the daemons are running");
-    let forming = site.form().context("forming the cluster")?;
+    let forming = site.form(site.hosts().len()).context("forming the cluster")?;
     progress(&format!("  formed in {forming:.1} s"));
     measured.add(Quantity::Forming, forming);
     start_replicas(settings, site, measured).context("starting the replicas")?;

@@ -4,6 +4,7 @@
 //! JACO and Swarm each have a lab of three hosts. Both labs run at the same time, and are sampled alternately. Each
 //! orchestrator gets the same compose file through its own CLI. The baseline uses the Docker daemons of JACO's lab.
 
+mod defaults;
 mod engines;
 mod peer;
 pub(crate) mod service;
@@ -24,7 +25,17 @@ use stages::Trace;
 use test_cluster::{Contender, Side, TestCluster};
 
 /// The measurements that can run individually, in execution order.
-pub(crate) const MEASUREMENTS: &[&str] = &["one", "start", "scale", "start-first", "stop-first", "failover"];
+pub(crate) const MEASUREMENTS: &[&str] = &[
+    "one",
+    "start",
+    "scale",
+    "start-first",
+    "stop-first",
+    "defaults-6",
+    "defaults-30",
+    "healthy-start-first",
+    "failover",
+];
 const FEW_REPLICAS: u32 = 3;
 const MANY_REPLICAS: u32 = 30;
 const ROLLED_REPLICAS: u32 = 6;
@@ -78,6 +89,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             rollout(settings, report, &mut both, order);
         }
     }
+    defaults::measure(settings, report, &mut both);
     if settings.wants("failover") {
         failover(settings, report, &mut both);
     }
@@ -140,7 +152,7 @@ fn start(settings: &Settings, report: &mut Report, both: &mut Contenders) {
 fn scale(settings: &Settings, report: &mut Report, both: &mut Contenders) {
     let threshold = Threshold::RatioAtMost(0.6);
     let of_cluster = |site: &mut TestCluster| -> anyhow::Result<f64> {
-        let few = site.ensure_running(FEW_REPLICAS, Order::StopFirst)?;
+        let few = site.ensure_running(Service::first(FEW_REPLICAS, Order::StopFirst))?;
         let up = site.apply(Service { replicas: MANY_REPLICAS, ..few })?;
         service::wait_for_signal_handlers();
         let down = site.apply(few)?;
@@ -167,7 +179,7 @@ fn rollout(settings: &Settings, report: &mut Report, both: &mut Contenders, orde
     });
     let mut traces = Vec::new();
     let of_cluster = |site: &mut TestCluster| -> anyhow::Result<f64> {
-        let before = site.ensure_running(ROLLED_REPLICAS, order)?;
+        let before = site.ensure_running(Service::first(ROLLED_REPLICAS, order))?;
         let took = site.apply(before.changed())?;
         if site.side() == Side::Jaco {
             traces.extend(Trace::read(site.lab(), took, None));
@@ -208,7 +220,7 @@ fn failover(settings: &Settings, report: &mut Report, both: &mut Contenders) {
 }
 
 fn kill_leader(site: &mut TestCluster) -> anyhow::Result<Failover> {
-    site.ensure_running(ROLLED_REPLICAS, Order::StartFirst)?;
+    site.ensure_running(Service::first(ROLLED_REPLICAS, Order::StartFirst))?;
     let (side, lab) = (site.side(), site.lab());
     let leader = side.leader(lab)?;
     let observer = lab.host(leader.number() % 3 + 1);

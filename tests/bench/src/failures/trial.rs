@@ -26,30 +26,38 @@ const FAULT_PERIOD: Duration = Duration::from_secs(90);
 /// A trial ends this long after the repair, unless the service recovers earlier.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
+const MANAGERS: usize = 3;
 const WEBHOOK_PORT: u16 = 9999;
 
 /// The host that the fault is injected into. It always runs Redis, and one replica each of nginx and the application.
-/// Under JACO, it also holds the floating IP. The worker is co-located with the database.
+/// A JACO manager also holds the floating IP. The application's worker is co-located with the database.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Target {
     pub(super) is_leader: bool,
     pub(super) has_database: bool,
     /// Whether the host is the primary of a replicated volume, rather than the only one with the data.
     pub(super) is_replicated: bool,
+    /// Whether the cluster also has two workers. The host is then one of them unless it is the leader, and a database
+    /// on another host is on a worker.
+    pub(super) has_workers: bool,
 }
 
 impl Target {
     pub(super) const ALL: [Target; 4] = [
-        Target { is_leader: false, has_database: false, is_replicated: false },
-        Target { is_leader: true, has_database: false, is_replicated: false },
-        Target { is_leader: false, has_database: true, is_replicated: false },
-        Target { is_leader: true, has_database: true, is_replicated: false },
+        Target { is_leader: false, has_database: false, is_replicated: false, has_workers: false },
+        Target { is_leader: true, has_database: false, is_replicated: false, has_workers: false },
+        Target { is_leader: false, has_database: true, is_replicated: false, has_workers: false },
+        Target { is_leader: true, has_database: true, is_replicated: false, has_workers: false },
     ];
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_leader { "leader" } else { "follower" })?;
+        f.write_str(match (self.is_leader, self.has_workers) {
+            (true, _) => "leader",
+            (false, true) => "worker",
+            (false, false) => "follower",
+        })?;
         f.write_str(match (self.is_replicated, self.has_database) {
             (true, _) => " with primary",
             (false, true) => " with database",
@@ -96,11 +104,13 @@ pub(super) struct Trial {
 impl Trial {
     pub(super) fn prepare(side: Side, target: Target, disk: &std::path::Path) -> anyhow::Result<Trial> {
         let name = format!("{}-{}", lab_name(), target.to_string().replace(' ', "-"));
-        let lab = Lab::start(LabOptions { name, data_disk: DISK, ..LabOptions::default() })?;
+        let hosts = if target.has_workers { MANAGERS + 2 } else { MANAGERS };
+        let lab = Lab::start(LabOptions { name, hosts, data_disk: DISK, ..LabOptions::default() })?;
         lab.each(|host| host.boot_from(disk))?;
         let site = TestCluster::form(side, lab)?;
         let lab = site.lab();
-        let next = |host: usize| host % lab.hosts().len() + 1;
+        crate::hosts::add_workers(lab)?;
+        let next = |host: usize| if target.has_workers { host.max(MANAGERS) + 1 } else { host % MANAGERS + 1 };
         let leader = side.leader(lab)?.number();
         let victim = if target.is_leader { leader } else { next(leader) };
         let database = if target.has_database { victim } else { next(victim) };
@@ -124,6 +134,7 @@ impl Trial {
         let (lab, client) = (self.site.lab(), Client::default());
         let host = lab.host(self.victim);
         match self.site.side() {
+            Side::Jaco if self.victim > MANAGERS => client.use_address(add_floating_ip(self.observer())?),
             Side::Jaco => client.use_address(add_floating_ip(host)?),
             // Swarm has no floating IPs. A client that avoids the faulty host from the start favors Swarm.
             Side::Swarm => client.use_hosts(lab.hosts().iter().filter(|other| other.name() != host.name())),
@@ -167,19 +178,24 @@ impl Trial {
         })
     }
 
+    /// Returns a manager without the fault.
+    fn observer(&self) -> &Host {
+        self.site.lab().host(self.victim % MANAGERS + 1)
+    }
+
     fn database_host(&self) -> anyhow::Result<&Host> {
         let lab = self.site.lab();
         if !self.target.is_replicated {
             return Ok(lab.host(self.database));
         }
-        let volumes = lab.host(self.victim % lab.hosts().len() + 1).jaco_json(&["volume", "list"])?;
+        let volumes = self.observer().jaco_json(&["volume", "list"])?;
         lab.host_named(volumes["replicated"][0]["copies"][0]["host"].as_str().context("the volume has no primary")?)
     }
 
     /// Injects and repairs the fault. Returns when the fault began, and when the status on another host reported it.
     fn watch(&self, fault: Fault) -> anyhow::Result<(Instant, Option<Instant>)> {
         let (side, lab, options) = (self.site.side(), self.site.lab(), JacodOptions::default());
-        let (host, observer) = (lab.host(self.victim), lab.host(self.victim % lab.hosts().len() + 1));
+        let (host, observer) = (lab.host(self.victim), self.observer());
         let is_leader = side.leader(lab)?.name() == host.name();
         ensure!(is_leader == self.target.is_leader, "the leader changed before the fault");
         let victim = match side {

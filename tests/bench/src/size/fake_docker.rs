@@ -62,6 +62,12 @@ impl FakeDockers {
     pub(super) fn running(&self) -> Vec<usize> {
         self.engines.iter().map(|engine| engine.borrow().running()).collect()
     }
+
+    /// Returns how often containers have started or stopped, on all fakes.
+    pub(super) fn starts_and_stops(&self) -> usize {
+        let is_counted = |event: &&String| event.contains(r#""Action":"start""#) || event.contains(r#""Action":"die""#);
+        self.engines.iter().map(|engine| engine.borrow().events().iter().filter(is_counted).count()).sum()
+    }
 }
 
 impl Server {

@@ -46,26 +46,26 @@ impl TestCluster {
         self.lab.hosts()
     }
 
-    /// Starts the daemons, and creates the containers' network namespaces. Only the network helper enters them.
-    pub(super) fn start_daemons(&self) -> anyhow::Result<()> {
-        // A daemon that is waiting for a shared CPU must not lose its replicas.
-        let options = JacodOptions::default().set("node_down_after", "2m");
-        let script = format!("seq -f 'netns add %g' 0 {} | ip -batch -", NAMESPACES - 1);
-        for_each_host(self.hosts(), |host| {
-            host.start_jacod(&options)?;
-            host.run(&["sh", "-ec", &script])?.ok().context("creating container namespaces")?;
-            Ok(())
-        })
+    /// Returns the lab.
+    pub(super) fn lab(&self) -> &Lab {
+        &self.lab
     }
 
-    /// Forms a cluster from all hosts. Returns the seconds until all nodes were ready and the voters were chosen.
-    pub(super) fn form(&self) -> anyhow::Result<f64> {
+    /// Returns the fake Docker daemons.
+    pub(super) fn fakes(&self) -> &FakeDockers {
+        &self.fakes
+    }
+
+    /// Forms a cluster from all hosts, of which the first ones are managers. Returns the seconds until all nodes were
+    /// ready and the voters were chosen.
+    pub(super) fn form(&self, managers: usize) -> anyhow::Result<f64> {
         let (first, others) = self.hosts().split_first().context("no host")?;
         let begun = Instant::now();
         first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
-        for_each_host(others, |host| join(first, host).inspect_err(|_| progress(&logs(host))))?;
+        let role = |host: &Host| if host.number() <= managers { "manager" } else { "worker" };
+        for_each(others, |host| join(first, host, role(host)).inspect_err(|_| progress(&logs(host))))?;
         // The largest odd number, up to seven.
-        let voters = (others.len() | 1).min(7);
+        let voters = ((managers - 1) | 1).min(7);
         until("all nodes are ready", LONG_TIMEOUT, STATUS_INTERVAL, || {
             let status = first.jaco_json(&["cluster", "status"])?;
             let count = |key: &str, value: &str| list(&status, "nodes").filter(|node| node[key] == value).count();
@@ -145,6 +145,16 @@ impl TestCluster {
     }
 }
 
+/// Starts the daemons, and creates the containers' network namespaces. Only the network helper enters them.
+pub(super) fn start_daemons(hosts: &[Host], options: &JacodOptions) -> anyhow::Result<()> {
+    let script = format!("seq -f 'netns add %g' 0 {} | ip -batch -", NAMESPACES - 1);
+    for_each(hosts, |host| {
+        host.start_jacod(options).with_context(|| host.name().to_owned())?;
+        host.run(&["sh", "-ec", &script])?.ok().context("creating container namespaces")?;
+        Ok(())
+    })
+}
+
 /// Retries a `jaco` command until it succeeds, and prints each failure.
 pub(super) fn retry_jaco(host: &Host, arguments: &[&str]) -> anyhow::Result<Value> {
     until("a command succeeds", RETRY_TIMEOUT, STATUS_INTERVAL * 4, || {
@@ -152,9 +162,14 @@ pub(super) fn retry_jaco(host: &Host, arguments: &[&str]) -> anyhow::Result<Valu
     })
 }
 
-fn join(first: &Host, host: &Host) -> anyhow::Result<()> {
-    let issued = retry_jaco(first, &["node", "issue-join-token"])?;
-    let token = issued["token"].as_str().context("no token was issued")?;
+/// Issues a join token for a role.
+pub(super) fn join_token(manager: &Host, role: &str) -> anyhow::Result<String> {
+    let issued = retry_jaco(manager, &["node", "issue-join-token", "--role", role])?;
+    Ok(issued["token"].as_str().context("no token was issued")?.to_owned())
+}
+
+fn join(first: &Host, host: &Host, role: &str) -> anyhow::Result<()> {
+    let token = &join_token(first, role)?;
     let peer = format!("{}:7000", first.address());
     until("it joins", RETRY_TIMEOUT, STATUS_INTERVAL * 4, || {
         let joined = host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token]);
@@ -166,14 +181,14 @@ fn join(first: &Host, host: &Host) -> anyhow::Result<()> {
     })
 }
 
-/// Runs `work` for each host, [`CONCURRENCY`] at a time. After a failure, no further host is started.
-fn for_each_host(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
+/// Runs `work` for each item, [`CONCURRENCY`] at a time. After a failure, no further item is started.
+pub(super) fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
     let next = AtomicUsize::new(0);
     let run_worker = || -> anyhow::Result<()> {
-        while let Some(host) = hosts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(error) = work(host) {
-                next.store(hosts.len(), Ordering::Relaxed);
-                return Err(error.context(host.name().to_owned()));
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Err(error) = work(item) {
+                next.store(items.len(), Ordering::Relaxed);
+                return Err(error);
             }
         }
         Ok(())
@@ -186,7 +201,7 @@ fn for_each_host(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sy
     })
 }
 
-fn list<'a>(document: &'a Value, key: &str) -> std::slice::Iter<'a, Value> {
+pub(super) fn list<'a>(document: &'a Value, key: &str) -> std::slice::Iter<'a, Value> {
     document[key].as_array().map(Vec::as_slice).unwrap_or_default().iter()
 }
 

@@ -15,6 +15,8 @@ use crate::engine_api::{get, list, post};
 
 /// Polling interval while Swarm is being measured.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Swarm takes five minutes for 30 replicas with a health check.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval between writes while Swarm has no leader.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -61,7 +63,7 @@ fn all_running(host: &Host, replicas: u32) -> anyhow::Result<f64> {
 }
 
 fn completed(host: &Host, begun: f64) -> anyhow::Result<f64> {
-    until("the update ends", LONG_TIMEOUT, SLOW_POLL_INTERVAL, || {
+    until("the update ends", UPDATE_TIMEOUT, SLOW_POLL_INTERVAL, || {
         let service = get(host, "/services/bench_web")?;
         let update = &service["UpdateStatus"];
         end_of_update(update, begun).with_context(|| update.to_string())

@@ -32,7 +32,10 @@ impl Order {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Service {
     pub(crate) replicas: u32,
-    pub(crate) order: Order,
+    /// `None` leaves the choice to the orchestrator.
+    pub(crate) order: Option<Order>,
+    /// Whether the service has a health check and the default `monitor`, instead of [`MONITOR_PERIOD`].
+    pub(crate) has_health_check: bool,
     /// The content of the service's web page. Changing it requires new containers.
     pub(crate) version: u32,
 }
@@ -48,7 +51,7 @@ pub(crate) struct Running {
 impl Service {
     /// Returns the first version of the service.
     pub(crate) fn first(replicas: u32, order: Order) -> Service {
-        Service { replicas, order, version: 1 }
+        Service { replicas, order: Some(order), has_health_check: false, version: 1 }
     }
 
     /// Returns the next version of the service.
@@ -59,9 +62,18 @@ impl Service {
     /// The page is a static file, so that a client can poll it cheaply.
     fn common(self) -> Value {
         let command = format!("echo {} >/www/index.html; exec /bin/start", self.version);
-        let update = json!({ "monitor": format!("{}s", MONITOR_PERIOD.as_secs()), "order": self.order.as_str() });
-        let deploy = json!({ "replicas": self.replicas, "update_config": update });
-        json!({ "image": WEB_IMAGE, "command": ["sh", "-c", command], "deploy": deploy })
+        let mut web =
+            json!({ "image": WEB_IMAGE, "command": ["sh", "-c", command], "deploy": { "replicas": self.replicas } });
+        if let Some(order) = self.order {
+            web["deploy"]["update_config"]["order"] = order.as_str().into();
+        }
+        if self.has_health_check {
+            let test = ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8080/"];
+            web["healthcheck"] = json!({ "test": test, "interval": "5s" });
+        } else {
+            web["deploy"]["update_config"]["monitor"] = format!("{}s", MONITOR_PERIOD.as_secs()).into();
+        }
+        web
     }
 
     /// Returns the compose file for JACO and the baseline.

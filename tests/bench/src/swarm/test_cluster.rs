@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use jaco_lab::{Host, Lab, LabOptions, Project, lab_name, web_jaco};
 
 use super::peer;
-use super::service::{Order, Running, Service, wait_for_signal_handlers};
+use super::service::{Running, Service, wait_for_signal_handlers};
 use crate::clock::{LONG_TIMEOUT, POLL_INTERVAL, Span, now, timed, until};
 use crate::{engine_api, hosts, progress, replicas};
 
@@ -113,12 +113,11 @@ impl TestCluster {
     }
 
     /// Ensures that the cluster runs some version of the service with these settings, and returns that version.
-    pub(super) fn ensure_running(&mut self, replicas: u32, order: Order) -> anyhow::Result<Service> {
-        if let Some(deployed) = self.deployed.filter(|found| found.replicas == replicas && found.order == order) {
+    pub(super) fn ensure_running(&mut self, service: Service) -> anyhow::Result<Service> {
+        if let Some(deployed) = self.deployed.filter(|found| Service { version: found.version, ..service } == *found) {
             return Ok(deployed);
         }
         self.clear()?;
-        let service = Service::first(replicas, order);
         self.apply(service)?;
         wait_for_signal_handlers();
         Ok(service)
@@ -177,7 +176,7 @@ impl TestCluster {
 /// Runs `jaco apply --wait` for the service, with a route for `bench.test`.
 pub(crate) fn apply_jaco(host: &Host, service: Service) -> anyhow::Result<Span> {
     let project = Project::new(&web_jaco("bench", service.replicas), &service.compose())?;
-    timed(host, &format!("jaco apply {} --wait --timeout 2m", project.jaco()))
+    timed(host, &format!("jaco apply {} --wait --timeout 10m", project.jaco()))
 }
 
 /// An orchestrator, with its cluster while that is healthy.
