@@ -90,6 +90,7 @@ a_worker_keeps_its_containers_without_managers_and_follows_a_new_leader() {
     lab boot "$host"
     lab isolate "$host"
     soon prints 42 on "$host" docker exec shop-db-0 psql --username postgres --tuples-only --no-align --command 'table orders'
+    soon says 'accepting connections' on "$host" docker exec shop-db-0 pg_isready --host db.shop.jaco.internal
     lab heal
     soon are_ready
     soon prints 42 sql 'table orders'
@@ -114,6 +115,78 @@ a_database_on_a_worker_is_moved_backed_up_and_restored() {
     refuses 'this backup needs key' jaco backup verify --recovery-key-file new.key
     jaco backup now >/dev/null
     jaco backup verify --recovery-key-file new.key >/dev/null
+}
+
+builders() { jaco audit --type build -o json | jq -rs 'flatten | map(.. | .host? // empty) | join(" ")'; }
+
+workers_build_only_what_is_assigned_to_them_and_run_the_previews() {
+    enter blog
+    jaco node label host4 builder/blog=true >/dev/null
+    apply --quiet >/dev/null
+    prints main inside web 'cat /version.txt'
+
+    echo branch >version.txt
+    refuses preview-builder/blog=true apply --preview pr-1
+    jaco node label host5 preview-builder/blog=true >/dev/null
+    apply --quiet --preview pr-1 >/dev/null
+    prints 'host4 host5' builders
+    name=blog--pr-1
+    says 'host[45]' replicas web host
+    prints branch inside web 'cat /version.txt'
+    jaco delete blog--pr-1 --wait >/dev/null
+
+    # The managers have the image, so it starts on a node that did not build it.
+    enter blog
+    jaco scale blog/web=5 --wait >/dev/null
+    says host1 replicas web host
+    jaco delete blog --wait >/dev/null
+    enter shop
+}
+
+start_stand_in() {
+    on "$1" "${binaries:?}/jaco-drbd-lab" stand-in "${work:?}/volumes" &>>"$work/$1.log" &
+    soon on "$1" test -S /run/jaco/replication.sock
+}
+replication() { jaco volume list -o json | jq -r '.replicated[] | [.state, (.copies | map(.host) | sort[])] | join(" ")'; }
+
+a_replicated_database_fails_over_between_workers() {
+    local primary
+    start_stand_in host4
+    start_stand_in host5
+    enter ledger
+    apply --quiet >/dev/null
+    soon prints 'in_sync host4 host5' replication
+    soon sql 'create table entries as select 7 as id'
+    primary=$(replicas db host)
+    lab kill "$primary"
+    soon prints 7 sql 'table entries'
+    prints "$(other_worker "$primary")" replicas db host
+    lab boot "$primary"
+    start_stand_in "$primary"
+    soon prints 'in_sync host4 host5' replication
+    jaco delete ledger --wait >/dev/null
+    soon jaco volume remove ledger/pgdata --yes >/dev/null
+    soon prints_nothing replication
+    enter shop
+    soon are_ready
+    apply --quiet >/dev/null
+}
+
+subnets() { jaco network inspect shop/default -o json | jq -r '[.. | .subnet? // empty | .[:6]] | unique | join(" ")'; }
+
+containers_move_into_an_added_address_pool() {
+    local half
+    refuses 'overlaps' jaco cluster set extra_ipam_pools=10.244.0.0/20
+    jaco cluster set extra_ipam_pools=10.80.0.0/16 >/dev/null
+    # These routes leave no usable address in the first pool.
+    for half in 0 128; do on host3 ip route add "10.244.$half.0/17" via "$(address host1)"; done
+    soon prints 10.80. subnets
+    soon prints hello site host2
+    soon says 'accepting connections' inside web 'pg_isready --host db'
+    soon says 10.80. container_address host1 bank-vault-0
+    refuses curl: from_host host4 "$(container_address host1 bank-vault-0)" 8000
+    refuses 'is in use' jaco cluster set extra_ipam_pools=
+    for half in 0 128; do on host3 ip route delete "10.244.$half.0/17"; done
 }
 
 a_worker_is_promoted_and_demoted_under_its_containers() {

@@ -235,6 +235,7 @@ impl Builds {
             compose_yaml: request.compose_yaml.clone(),
             secrets: Some(SecretValues { values: secrets }),
             pull: request.pull,
+            is_regular: !request.is_preview,
             bases: needed.bases.iter().map(|(name, fingerprint)| (name.clone(), base(fingerprint))).collect(),
         };
         let (input, events) = client.build(start, invocation.deadline(REQUEST_TIMEOUT)).await?;

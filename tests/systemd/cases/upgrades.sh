@@ -132,6 +132,20 @@ packages_that_upgrade_at_once_take_turns() {
     installed=later
 }
 
+# Only the third node still has the older version.
+a_worker_is_upgraded_with_its_cluster() {
+    local later=${next%.*}.$((${next##*.} + 1))
+    on 1 jaco node demote node3 >/dev/null
+    on 1 jaco node ingress node3 on >/dev/null
+    soon refuses worker on 3 jaco status
+    soon all_ready 1
+    under_load says "node3 *$next *$later" on 1 jaco cluster upgrade --url $releases/later
+    prints "$later $later $later" versions
+    on 1 jaco node promote node3 >/dev/null
+    soon on 3 jaco status >/dev/null
+    soon all_ready 1
+}
+
 there_and_back() {
     local host
     exits 9 "Rolled back to $last" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived

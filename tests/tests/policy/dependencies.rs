@@ -41,7 +41,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["jaco-consensus"]),
     ("bollard", &["jaco-runtime"]),
-    ("gotatun", &["jaco-network"]),
+    ("gotatun", &["jaco-network", "jaco-bench"]),
     ("instant-acme", &["jaco-certificates"]),
     ("h2", &["jaco-ingress"]),
     (
@@ -55,6 +55,7 @@ const CONFINED: &[(&str, &[&str])] = &[
             "jaco",
             "jacod",
             "jaco-floors",
+            "jaco-bench",
             "jaco-lab",
         ],
     ),

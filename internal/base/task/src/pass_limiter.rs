@@ -30,9 +30,10 @@ impl PassLimiter {
     }
 
     /// Creates a limiter for work that would otherwise keep a core busy while thousands of replicas change. It delays a
-    /// pass by up to 0.1 s for each 1,000 replicas, and at most 2 s.
+    /// pass by up to 0.1 s for each 1,000 replicas, and by at most 0.6 s, because a container that is being stopped
+    /// waits only 1 s for the new routing table.
     pub fn for_large_clusters() -> Self {
-        PassLimiter { interval_per_replica: INTERVAL_PER_REPLICA / 5, ..PassLimiter::new(Duration::from_secs(2)) }
+        PassLimiter { interval_per_replica: INTERVAL_PER_REPLICA / 5, ..PassLimiter::new(Duration::from_millis(600)) }
     }
 
     /// Returns the maximum delay of a pass over this many replicas.

@@ -103,7 +103,7 @@ impl Enrollment {
         if self.store.view().cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
             join.node.public_names.clear();
         }
-        let mut certificate = String::new();
+        let (mut certificate, join_token) = (String::new(), join.token_hash.clone());
         let plan = |view: &View| {
             join.node.role = view.get::<JoinToken>(&join.token_hash).map(|token| token.role).unwrap_or_default();
             let joining = JoiningNode { token_hash: join.token_hash.clone(), node: join.node.clone() };
@@ -131,7 +131,9 @@ impl Enrollment {
                 }
             }
         };
-        let _one_at_a_time = self.joining.lock().await;
+        // A caller without a token must not delay the others.
+        let has_token = self.store.view().get::<JoinToken>(&join_token).is_some();
+        let _one_at_a_time = if has_token { Some(self.joining.lock().await) } else { None };
         update(&*self.store, Retry::default(), plan)
             .await
             .map_err(jaco_state::UpdateError::<UserError>::into_user_error)?;

@@ -121,7 +121,8 @@ impl<'a> Scope<'a> {
         if self.node.has_ingress {
             let routed = view.list::<Route>().map(|route| &route.deployment);
             let served = BTreeSet::from_iter(routed.chain(view.list::<PortRoute>().map(|port| &port.deployment)));
-            self.other_replicas.extend(served.iter().flat_map(|deployment| view.replicas_of(deployment)));
+            self.other_replicas
+                .extend(served.difference(&self.replicas_of).flat_map(|deployment| view.replicas_of(deployment)));
             self.deployments.extend(served);
         }
         if self.networks.iter().all(|network| network.deployment.is_some()) {
@@ -132,7 +133,7 @@ impl<'a> Scope<'a> {
             let shares_network = |service: &ServiceSpec| {
                 spec.networks_of(service).iter().any(|network| self.networks.contains(&network.scope))
             };
-            if spec.services.values().any(shares_network) {
+            if !self.replicas_of.contains(&spec.name) && spec.services.values().any(shares_network) {
                 let is_neighbor = |replica: &&ReplicaDesired| {
                     replica.revision == revision.revision
                         && spec.services.get(&replica.service).is_some_and(shares_network)

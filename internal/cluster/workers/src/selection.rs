@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use jaco_state::{Record, ServiceOnNode, View};
 use jaco_types::{
-    AddressBlock, CLUSTER_KEY, DashboardSite, Deployment, DeploymentRevision, ExclusiveSlot, Kind, LatePin,
-    ManagedCertificate, MeshPeer, NodeId, PortRoute, Reboot, RegistryCredential, ReplicaDesired, ReplicaObserved,
-    Sandbox, SecretSource, ServiceName, Stored, Upgrade,
+    AddressBlock, CLUSTER_KEY, DashboardSite, Deployment, DeploymentRevision, ExclusiveSlot, ImageSource, Kind,
+    LatePin, ManagedCertificate, MeshPeer, NodeId, PortRoute, Reboot, RegistryCredential, ReplicaDesired,
+    ReplicaObserved, Sandbox, SecretSource, ServiceName, Stored, Upgrade,
 };
 
 use crate::scope::Scope;
@@ -161,7 +161,9 @@ fn keys(view: &View, scope: &Scope<'_>, kind: Kind) -> Vec<String> {
         Kind::LatePin => keys_of(scope.own_deployments.iter().flat_map(|name| view.of_deployment::<LatePin>(name))),
         Kind::Secret => scope.services.iter().flat_map(external_secrets).collect(),
         Kind::RegistryCredential => {
-            let images = scope.services.iter().map(|found| &found.service.container.image);
+            // The default name of a built image would match the credentials for Docker Hub.
+            let pulled = scope.services.iter().filter(|found| found.service.image_source == ImageSource::Registry);
+            let images = pulled.map(|found| &found.service.container.image);
             keys_of(images.filter_map(|image| RegistryCredential::for_image(view.list(), image)))
         }
         Kind::ExclusiveSlot => keys_of(view.on_node::<ExclusiveSlot>(node)),

@@ -15,6 +15,7 @@ use crate::transfer::Progress;
 
 /// Docker allows 127 layers, and a build has one platform.
 const MAX_BLOBS: usize = 512;
+const MAX_GIB: u64 = 32;
 
 impl Images {
     /// Reads an image from a worker, and reserves it for the apply.
@@ -25,13 +26,14 @@ impl Images {
         let _arriving = self.arriving.read().await;
         // A manifest has no size here.
         let mut pending = vec![(image, None)];
-        let mut received = BTreeSet::new();
+        let (mut received, mut bytes) = (BTreeSet::new(), 0u64);
         while let Some((digest, size)) = pending.pop() {
             if !received.insert((digest, size.is_some())) {
                 continue;
             }
-            if received.len() > MAX_BLOBS {
-                return Err(ImageError::Interrupted(format!("the image has more than {MAX_BLOBS} blobs")));
+            bytes = bytes.saturating_add(size.unwrap_or_default());
+            if received.len() > MAX_BLOBS || bytes > MAX_GIB << 30 {
+                return Err(ImageError::Interrupted(format!("the image exceeds {MAX_BLOBS} blobs or {MAX_GIB} GiB")));
             }
             let response = self.request_from(worker, BlobRequest::Present(digest), PEER_RESPONSE_TIMEOUT).await;
             let (_, chunks) = response.ok_or(ImageError::Missing)?;

@@ -32,7 +32,7 @@ use jaco_proto::v1::{self, remark::Severity};
 use jaco_state::View;
 use jaco_types::{BlobId, ClusterMeta, DeploymentSpec, ErrorCode, Node, NodeId, Requester, UserError};
 
-pub use builders::{builder_label, builders};
+pub use builders::{builders, granted_credentials, is_builder};
 pub use builds::{architecture, check_feature_level, check_names, find_image};
 pub use compose_data::RunningImages;
 pub use manifest::{ManifestLimits, Resolved, resolve};
@@ -54,8 +54,10 @@ pub struct Queries {
     /// The seeded volumes (volumes initialized from project files) whose old and new files must be compared, by path in
     /// the project.
     pub seeds: BTreeMap<String, SeedConflict>,
-    /// The request for Docker Compose's volumes, to be sent to all nodes.
+    /// The request for Docker Compose's volumes, to be sent to the nodes that may have any.
     pub compose_volumes: Option<v1::ComposeVolumesRequest>,
+    /// Whether the user expects such volumes, so that a worker's outdated report must not hide them.
+    pub expects_compose_data: bool,
     /// The build results to fetch, by service.
     pub builds: BTreeMap<String, v1::BuildTicket>,
     /// Whether all nodes must list their volumes.
@@ -160,6 +162,7 @@ impl Admission {
         Ok(Queries {
             seeds: seeds.conflicts,
             compose_volumes: compose_data::query(view, spec, request)?,
+            expects_compose_data: request.compose_data() == v1::ComposeData::Copy,
             builds: builds::tickets(spec, request),
             lists_volumes: previews::is_new(view, spec),
         })

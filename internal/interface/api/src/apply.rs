@@ -82,7 +82,12 @@ impl Api {
             results.changed_files.insert(path, self.changed_files(&conflict).await);
         }
         if let Some(query) = queries.compose_volumes {
-            let responses = self.call_nodes(view, view.possible_compose_hosts().collect(), query.clone()).await;
+            let nodes = if queries.expects_compose_data {
+                view.list().collect()
+            } else {
+                view.possible_compose_hosts().collect()
+            };
+            let responses = self.call_nodes(view, nodes, query.clone()).await;
             results.compose_volumes = Some((query, with_owned_nodes(responses)));
         }
         for (service, ticket) in queries.builds {

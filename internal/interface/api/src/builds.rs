@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_admission::{architecture, builders, check_feature_level, check_names, find_image, resolve};
+use jaco_admission::{
+    architecture, builders, check_feature_level, check_names, find_image, granted_credentials, resolve,
+};
 use jaco_builds::{Candidate, Job, Login, RequiredFeatures, choose, eligible_nodes};
 use jaco_image_store::{Image, ManifestSource, Registry};
 use jaco_proto::to_status;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
 use jaco_state::{Transaction, View};
-use jaco_types::{
-    BuildNetwork, DeploymentName, DeploymentSpec, ErrorCode, Node, NodeId, RegistryCredential, ServiceName, UserError,
-};
+use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, NodeId, RegistryCredential, ServiceName, UserError};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
@@ -57,11 +57,9 @@ impl Api {
     ) -> Result<Responses<v1::BuildEvent>, UserError> {
         let permits = self.take_permits(caller)?;
         let start = start_of(messages.next().await)?;
-        let (view, mut job, spec) = self.authorize_build(&caller.name, &start).await?;
-        let node = self.choose_builder(&view, &job).await?;
-        if !node.is_manager() {
-            job.logins = self.logins_for_worker(&view, &spec, &caller.name)?;
-        }
+        let (view, mut job) = self.authorize_build(&caller.name, &start).await?;
+        let is_regular = start.is_regular && caller.deployments.original_of(&job.deployment).is_none();
+        let node = self.choose_builder(&view, &builders(&view, &job.deployment, is_regular)?, &job).await?;
         let mut audit = Transaction::new(&*caller.name);
         let host = node.hostname.as_str();
         audit.audit("build", [("deployment", start.deployment.as_str()), ("service", &start.service), ("host", host)]);
@@ -70,7 +68,9 @@ impl Api {
             self.build_here(&view, job, &start.service, messages)?
         } else if !node.is_manager() {
             let service = ServiceName::new(start.service)?;
-            self.store_output(spec.name, service, self.build_on_worker(node, job, messages).await?)
+            job.logins =
+                granted_credentials(&view, node).map(|own| self.login(&view, own)).collect::<Result<_, _>>()?;
+            self.store_output(job.deployment.clone(), service, self.build_on_worker(node, job, messages).await?)
         } else {
             let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
             let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request, authorized: None };
@@ -104,17 +104,13 @@ impl Api {
             return Ok(to_wire(self.start_build(Job::from_wire(authorized)?, messages)));
         }
         let start = start_of(first.request)?;
-        let (view, job, _) = self.authorize_build(&first.identity, &start).await?;
+        let (view, job) = self.authorize_build(&first.identity, &start).await?;
         self.build_here(&view, job, &start.service, messages).map(to_wire)
     }
 
-    /// Authorizes a build. Returns the view used for the check, the job without registry credentials and base image
-    /// references, and the deployment's spec.
-    async fn authorize_build(
-        &self,
-        identity: &str,
-        start: &v1::BuildStart,
-    ) -> Result<(View, Job, DeploymentSpec), UserError> {
+    /// Authorizes a build. Returns the view used for the check, and the job without registry credentials and base image
+    /// references.
+    async fn authorize_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
         let view = self.linearizable_view().await?;
         let build_requester = requester(&view, identity)?;
         build_requester.deployments.check(identity, &start.deployment)?;
@@ -154,7 +150,7 @@ impl Api {
             denied_repositories: jaco_controlplane::forbidden_repositories(&view, &spec, &build_requester)?,
             pull: start.pull,
         };
-        Ok((view, job, spec))
+        Ok((view, job))
     }
 
     /// Returns the base images listed in a build's start message.
@@ -197,10 +193,10 @@ impl Api {
         self.call_node(NodeId(ticket.node_id), request).await
     }
 
-    async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
+    async fn choose_builder<'v>(&self, view: &View, nodes: &[&'v Node], job: &Job) -> Result<&'v Node, UserError> {
         let leader = self.parts().consensus.status().leader;
         let mut responses = Vec::new();
-        for node in eligible_nodes(&builders(view, &job.deployment)?, &job.architecture) {
+        for node in eligible_nodes(nodes, &job.architecture) {
             responses.push(async move {
                 let status_request = v1::BuilderStatusRequest {
                     deployment: job.deployment.to_string(),

@@ -21,13 +21,15 @@ use crate::report::{Measure, Report, Row, Threshold};
 use crate::{Settings, progress};
 
 const MANAGERS: usize = 3;
-const START_TIMEOUT: Duration = Duration::from_secs(900);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 /// The work for a change continues briefly after its result is visible.
 const SETTLING_DELAY: Duration = Duration::from_secs(3);
 /// Longer than `node_down_after`, so that a worker that has missed the new leader loses its replicas.
 const FAILOVER_PERIOD: Duration = Duration::from_secs(20);
-const NOTE: &str = "three managers on one core; one deployment of 20 replicas with four routes for each worker";
+const NOTE: &str = "three managers on one core; one deployment of 20 replicas with four routes for each worker; \
+                    real workers get one deployment after the other; simulated ones report each replica once, and have \
+                    no runtime, so their starts and stops show only rescheduling";
 
 /// The results for one cluster.
 #[derive(Debug, Default)]
@@ -186,7 +188,14 @@ impl Cluster {
         wait(SETTLING_DELAY);
         let (begun, before, wanted) = (Instant::now(), cpu()?, self.workers * REPLICAS_PER_NODE);
         progress(&format!("  applying {} deployments", projects.len()));
-        for_each(&projects, |project| retry_jaco(follower, &["apply", &project.jaco()]).map(drop))?;
+        if self.simulated.is_some() {
+            for_each(&projects, |project| retry_jaco(follower, &["apply", &project.jaco()]).map(drop))?;
+        } else {
+            // The real workers share one core. All at once, they would be too slow to send their heartbeats.
+            for project in &projects {
+                timed(follower, &format!("jaco apply {} --wait --timeout 1m", project.jaco()))?;
+            }
+        }
         progress(&format!("  applied after {:.1?}", begun.elapsed()));
         until(&format!("{wanted} replicas run"), START_TIMEOUT, POLL_INTERVAL, || {
             let simulated = self.simulated.as_ref().map_or(0, SimulatedWorkers::running);
@@ -196,14 +205,15 @@ impl Cluster {
         })?;
         measured.start_s = begun.elapsed().as_secs_f64();
         wait(SETTLING_DELAY);
-        measured.start_cpu_s = cpu()? - before;
-        progress(&format!("  started in {:.1} s, with {:.1} s of CPU time", measured.start_s, measured.start_cpu_s));
         until("all deployments are active", LONG_TIMEOUT, STATUS_INTERVAL, || {
             let status = follower.jaco_json(&["status"])?;
             let active = list(&status, "deployments").filter(|own| own["status"] == "active").count();
             ensure!(active == self.workers, "{active} are");
             Ok(())
-        })
+        })?;
+        measured.start_cpu_s = cpu()? - before;
+        progress(&format!("  started in {:.1} s, with {:.1} s of CPU time", measured.start_s, measured.start_cpu_s));
+        Ok(())
     }
 
     fn change_one_replica(&self, settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Validates a change to the cluster's extra address pools.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use ipnet::Ipv4Net;
 use jaco_state::View;
@@ -12,8 +12,6 @@ use super::networks::used_ranges;
 const MAX_EXTRA_POOLS: usize = 16;
 /// The same sizes as for `ipam_pool`.
 const PREFIX_LENGTHS: std::ops::RangeInclusive<u8> = 8..=20;
-/// RFC 6598.
-const SHARED_ADDRESS_SPACE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 /// Why the extra address pools cannot be changed.
 #[derive(Debug, thiserror::Error)]
@@ -58,10 +56,8 @@ pub fn extra_pools(view: &View, cluster: &ClusterMeta, list: &str) -> Result<Vec
 }
 
 fn parse(text: &str) -> Result<Ipv4Net, PoolError> {
-    // Containers could not reach the hosts on the internet that have the addresses of a public range.
-    let is_private = |pool: &Ipv4Net| {
-        (pool.network().is_private() && pool.broadcast().is_private()) || SHARED_ADDRESS_SPACE.contains(pool)
-    };
+    // The nodes report their routes only to private ranges, so no other range is known to be free.
+    let is_private = |pool: &Ipv4Net| pool.network().is_private() && pool.broadcast().is_private();
     let is_valid =
         |pool: &Ipv4Net| PREFIX_LENGTHS.contains(&pool.prefix_len()) && pool.trunc() == *pool && is_private(pool);
     text.parse().ok().filter(is_valid).ok_or_else(|| PoolError::Invalid(text.to_owned()))
@@ -91,7 +87,7 @@ mod tests {
     fn a_pool_must_be_free_and_stays_while_it_is_in_use() {
         let store = cluster_store(&["a"]);
         let net = |text: &str| text.parse::<Ipv4Net>().unwrap();
-        let (address, host_routes) = (Ipv4Addr::new(10, 245, 0, 1), vec![net("10.9.1.0/24"), net("10.80.9.0/24")]);
+        let (address, host_routes) = ([10, 245, 0, 1].into(), vec![net("10.9.1.0/24"), net("10.80.9.0/24")]);
         let peer = MeshPeer { address, node: NodeId(1), public_key: String::new(), port: 1, host_routes };
         store.write(|all| _ = all.put(peer).put(AddressBlock { cidr: net("10.80.1.0/24"), node: NodeId(1) })).unwrap();
         let extra_ipam_pools = vec![net("10.80.0.0/16"), net("10.81.0.0/16")];
@@ -100,7 +96,8 @@ mod tests {
             extra_pools(&store.view(), cluster, list).map_or_else(|error| error.to_string(), jaco_types::ranges::join)
         };
         for (list, expected) in [
-            (" 10.80.0.0/16, 100.64.0.0/12,", "10.80.0.0/16,100.64.0.0/12"),
+            (" 10.80.0.0/16, 10.16.0.0/12,", "10.80.0.0/16,10.16.0.0/12"),
+            ("100.64.0.0/12", "not a private IPv4 network"),
             ("10.81.0.0/16", "10.80.0.0/16 is in use"),
             ("", "10.80.0.0/16 is in use"),
             ("10.80.0.0/16,10.80.0.0/16", "also in this list"),

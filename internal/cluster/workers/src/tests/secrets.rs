@@ -125,3 +125,16 @@ async fn a_worker_has_tunnels_only_to_managers_and_to_the_nodes_of_its_networks(
         assert_eq!(Vec::from_iter(view.list::<Node>().map(|node| node.id.0)), peers);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_built_image_brings_no_registry_credentials() {
+    let rig = Rig::start().await;
+    let vault = rig.connect(VAULT).await;
+    let credentials = || vault.store.view().count::<jaco_types::RegistryCredential>();
+    assert_eq!(credentials(), 1);
+    let mut revision = rig.view().list::<jaco_types::DeploymentRevision>().next().unwrap().clone();
+    let services = std::sync::Arc::make_mut(&mut revision.spec).services.values_mut();
+    services.for_each(|service| service.image_source = jaco_types::ImageSource::Cluster);
+    rig.write(|all| _ = all.put(revision)).await;
+    assert_eq!(credentials(), 0);
+}

@@ -1,10 +1,14 @@
 //! Checks the invariant that lets the dispatcher skip work: an assignment changes only where one of its topics does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use jaco_state::{Store, Transaction, View, Write};
 use jaco_testkit::{delete_and_restore_each_record, empty_store, sandbox};
-use jaco_types::{Actor, Node, NodeId, ServiceName, VolumeCopy, VolumeTransfer};
+use jaco_types::{
+    Actor, DeploymentRevision, NetworkAttachment, NetworkName, NetworkScope, Node, NodeId, ServiceName, Subnet,
+    VolumeCopy, VolumeTransfer,
+};
 
 use super::rig::{DB, Rig, VAULT, WEB};
 use crate::assignment::Assignment;
@@ -53,6 +57,19 @@ async fn updating_only_the_changed_topics_gives_the_complete_assignment() {
     rig.write(|all| {
         all.put(Node { has_ingress: true, ..rig.node(DB) }).put(transfer(0));
         all.put(copy).put(jaco_types::Sandbox { node: VAULT, ..sandbox("abcdefghij0123456789", "shop") });
+    })
+    .await;
+    // `shop` runs on two workers, and shares an external network with `bank`.
+    let edge: NetworkName = "edge".parse().unwrap();
+    rig.write(|all| {
+        for mut revision in rig.view().list::<DeploymentRevision>().cloned() {
+            for service in Arc::make_mut(&mut revision.spec).services.values_mut() {
+                let attachment = NetworkAttachment { external: Some(edge.clone()), ..Default::default() };
+                service.container.networks.insert(edge.clone(), attachment);
+            }
+            all.put(revision);
+        }
+        all.put(Subnet::new(NetworkScope::external(&edge), WEB, "10.244.9.0/26".parse().unwrap()));
     })
     .await;
     let store = empty_store();

@@ -1,0 +1,6 @@
+services:
+  web:
+    build: .
+    init: true
+    command: sleep infinity
+    deploy: {update_config: {monitor: 1s}}

@@ -1,0 +1,2 @@
+deployment: blog
+previews: {node_role: worker}

@@ -1,0 +1,3 @@
+deployment: ledger
+volumes:
+  pgdata: {copies: 2, size: 256m}
