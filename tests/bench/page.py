@@ -16,7 +16,8 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/internals/performance.md"
-PARTS = "c d g:follower1 g:follower16 l:mesh l:ports m:requests m:idle p:start p:start-first p:stop-first p:failover q u z"
+PARTS = ("c d g:follower1 g:follower16 l:mesh l:ports m:requests m:idle p:start p:start-first p:stop-first p:failover "
+         "p:defaults-6 p:defaults-30 p:healthy-start-first q u z")
 Figure = dict[str, Any]
 
 
@@ -57,6 +58,11 @@ TABLES: list[tuple[list[str], list[Row]]] = [
         Row("State writes, 1 client", "writes, 1 client at a follower", "etcd"),
         Row("State writes, 16 clients", "writes, 16 clients at a follower", "etcd", in_chart=True),
     ]),
+    (COMPARISON, [
+        Row("Update 6 replicas, defaults", "rollout of 6, default settings", "Swarm", in_chart=True),
+        Row("Update 30 replicas, defaults", "rollout of 30, default settings", "Swarm"),
+        Row("Update 6 replicas, both start-first", "rollout of 6, start-first with a health check", "Swarm"),
+    ]),
     (["Measurement", "JACO"], [
         Row("Failed requests during 20 updates", "failed during rollouts"),
         Row("Power failure until standby replicas restore full capacity", "power failure until all replicas run"),
@@ -77,6 +83,12 @@ TABLES: list[tuple[list[str], list[Row]]] = [
         Row("`jaco status`", "50 nodes: `status` of everything"),
         Row("CPU of the idle leader", "50 nodes: CPU of the idle leader"),
         Row("Memory allocated by the leader", "50 nodes: memory of the leader with replicas"),
+    ]),
+    (["Measurement", "500 workers", "50 workers"], [
+        Row("From the first apply until all replicas run", "500 simulated workers: from the first apply until all replicas run"),
+        Row("CPU time of the managers for that start", "500 simulated workers: CPU time of the managers for that start"),
+        Row("`apply --wait` for one replica", "500 simulated workers: `apply --wait` that changes one replica"),
+        Row("Memory allocated by the leader", "500 simulated workers: memory of the leader"),
     ]),
 ]
 PEER_NAMES = {"hyper alone": "Minimal proxy", "haproxy": "HAProxy", "caddy": "Caddy", "wireguard-go from sid": "wireguard-go",
