@@ -130,9 +130,8 @@ workers_build_only_what_is_assigned_to_them_and_run_the_previews() {
     jaco node label host5 preview-builder/blog=true >/dev/null
     apply --quiet --preview pr-1 >/dev/null
     prints 'host4 host5' builders
-    name=blog--pr-1
-    says 'host[45]' replicas web host
-    prints branch inside web 'cat /version.txt'
+    name=blog--pr-1 says 'host[45]' replicas web host
+    name=blog--pr-1 prints branch inside web 'cat /version.txt'
     jaco delete blog--pr-1 --wait >/dev/null
 
     # The managers have the image, so it starts on a node that did not build it.
