@@ -121,6 +121,7 @@ builders() { jaco audit --type build -o json | jq -rs 'flatten | map(.. | .host?
 
 workers_build_only_what_is_assigned_to_them_and_run_the_previews() {
     enter blog
+    cp /bin/busybox .
     jaco node label host4 builder/blog=true >/dev/null
     apply --quiet >/dev/null
     prints main inside web 'cat /version.txt'

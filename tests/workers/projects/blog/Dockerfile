@@ -1,2 +1,4 @@
-FROM python:3.11
+FROM scratch
+COPY busybox /bin/
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
 COPY version.txt /

@@ -2,5 +2,5 @@ services:
   web:
     build: .
     init: true
-    command: sleep infinity
+    command: sleep 3600
     deploy: {update_config: {monitor: 1s}}
