@@ -48,10 +48,10 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
         return Err(UserError::new(ErrorCode::UnknownNetwork, text).with("network", name));
     }
     networks.iter_mut().for_each(|network| network.subnets.sort_by(|a, b| a.host.cmp(&b.host)));
-    let PoolUsage { pools, used, total } = PoolUsage::of(cluster, view.list(), view.list());
+    let PoolUsage { used, total, .. } = PoolUsage::of(cluster, view.list(), view.list());
     Ok(v1::ListNetworksResponse {
         networks,
-        pool: pools,
+        pool: cluster.ipam_pool.to_string(),
         used_blocks: used,
         total_blocks: total,
         remarks: Vec::from_iter(pool_remark(view)),
