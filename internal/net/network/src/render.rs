@@ -52,7 +52,8 @@ pub(crate) fn render(
         let remote_ipv6_subnets =
             subnets.local.ipv6.map(|_| subnets.remote_ipv6.values().map(Ipv6Net::network).collect());
         let (comment, internal) = (scope.to_string(), subnets.local.internal);
-        (scope.bridge_name(), Bridge { comment, internal, remote_subnets, remote_ipv6_subnets })
+        let workers = subnets.workers.clone();
+        (scope.bridge_name(), Bridge { comment, internal, remote_subnets, remote_ipv6_subnets, workers })
     });
     let policy = Policy {
         resets_untracked: false,
@@ -85,6 +86,8 @@ struct ScopeSubnets<'a> {
     local: &'a Subnet,
     remote: Vec<Ipv4Net>,
     remote_ipv6: BTreeMap<NodeId, Ipv6Net>,
+    /// The mesh addresses of the workers that have a remote subnet.
+    workers: BTreeSet<Ipv4Addr>,
 }
 
 impl ScopeSubnets<'_> {
@@ -119,12 +122,24 @@ impl<'a> Input<'a> {
         let mut fixed = Vec::from_iter(view.list().filter(is_fixed).filter(|subnet| is_member(view, subnet.node)));
         let own = view.on_node::<Subnet>(node);
         let mut scopes: BTreeMap<_, _> = own
-            .map(|own| (&own.scope, ScopeSubnets { local: own, remote: Vec::new(), remote_ipv6: BTreeMap::new() }))
+            .map(|own| {
+                (
+                    &own.scope,
+                    ScopeSubnets {
+                        local: own,
+                        remote: Vec::new(),
+                        remote_ipv6: BTreeMap::new(),
+                        workers: BTreeSet::new(),
+                    },
+                )
+            })
             .collect();
         let is_remote = |subnet: &&Subnet| subnet.node != node && !is_fixed(subnet) && is_member(view, subnet.node);
         for (network, scope) in &mut scopes {
             for subnet in view.subnets_of(network).filter(is_remote) {
                 scope.remote.push(subnet.cidr);
+                let worker = view.worker(subnet.node).and_then(|worker| view.on_node::<MeshPeer>(worker.id).next());
+                scope.workers.extend(worker.map(|peer| peer.address));
                 // The ranges differ until both nodes have followed a change of the network.
                 let range = subnet.ipv6.filter(|_| subnet.ipv6 == scope.local.ipv6);
                 scope.remote_ipv6.extend(range.map(|range| (subnet.node, range.subnet(subnet.cidr))));

@@ -80,6 +80,8 @@ pub(super) enum Match {
     InterfacePairIn(&'static str),
     /// `iifname . ip daddr & 255.255.255.192 @set`
     SubnetIn(Side, Address, &'static str),
+    /// `oifname . ip saddr @set`
+    OutputAndSourceIn(&'static str),
     /// `ip daddr @set`
     InSet(Address, &'static str),
     /// `ip daddr 10.243.0.0/16`
@@ -94,6 +96,8 @@ pub(super) enum Match {
     ToPort(Protocol, u16),
     /// The first and the last port of a range.
     ToPorts(Protocol, u16, u16),
+    /// `meta l4proto icmp`
+    Icmp,
     /// `meta l4proto tcp`
     Tcp,
     /// `tcp flags & syn == 0`, after [`Match::Tcp`]
@@ -214,6 +218,9 @@ impl Match {
                 let subnet = [family.load(address, SECOND), mask(SECOND, octets(netmask))];
                 in_family(&[&[side.load(FIRST)], &subnet[..], &[family.lookup(set)]].concat())
             }
+            Match::OutputAndSourceIn(set) => {
+                in_family(&[Side::Out.load(FIRST), family.load(Address::Source, SECOND), family.lookup(set)])
+            }
             Match::InSet(address, set) => in_family(&[family.load(address, FIRST), family.lookup(set)]),
             Match::InRange(address, range) => in_family(&[
                 family.load(address, FIRST),
@@ -246,6 +253,7 @@ impl Match {
                 compare(libc::NFT_CMP_GTE, first.to_be_bytes()),
                 compare(libc::NFT_CMP_LTE, last.to_be_bytes()),
             ]),
+            Match::Icmp => vec![meta(libc::NFT_META_L4PROTO, FIRST), equals([libc::IPPROTO_ICMP as u8])],
             Match::Tcp => vec![meta(libc::NFT_META_L4PROTO, FIRST), equals([protocol_number(Protocol::Tcp)])],
             Match::WithoutSyn => tcp_flags(SYN, 0),
             Match::WithoutReset => tcp_flags(RST, 0),

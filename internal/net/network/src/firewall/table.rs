@@ -25,6 +25,8 @@ use crate::netlink::octets;
 const CLUSTER_RANGES: &str = "inside";
 /// Each bridge on this node, paired with each subnet of its network on other nodes.
 const SCOPE: &str = "scope";
+/// Each bridge on this node, paired with the mesh address of each worker that has a subnet of its network.
+const WORKERS_IN_SCOPE: &str = "workers_in_scope";
 /// Each bridge on this node, paired with itself.
 const SAME_BRIDGE: &str = "same_bridge";
 /// The bridges of internal networks.
@@ -96,6 +98,8 @@ pub struct Bridge {
     pub remote_subnets: BTreeSet<Ipv4Addr>,
     /// The same for IPv6; `None` if the network has only IPv4.
     pub remote_ipv6_subnets: Option<BTreeSet<Ipv6Addr>>,
+    /// The mesh addresses of the workers that have those subnets.
+    pub workers: BTreeSet<Ipv4Addr>,
 }
 
 /// A published port, or a range of them, that the kernel forwards.
@@ -329,6 +333,8 @@ impl Policy {
             rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");
         let mut rules = Vec::from_iter(self.resets_untracked.then_some(reset_untracked));
         if !self.workers.is_empty() {
+            // Without "host unreachable", a connection to a stopped container hangs in its backoff for minutes.
+            rules.push(rule(&[Is(In, Mesh), Icmp, OutputAndSourceIn(WORKERS_IN_SCOPE)], Accept, "a worker's errors"));
             rules.push(rule(&[Is(In, Mesh), InSet(Source, WITHOUT_INGRESS)], Drop, "a worker without the ingress"));
         }
         rules.extend([
@@ -416,6 +422,7 @@ fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
 fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) -> Vec<Set> {
     let empty = |name, kind| Set { name, kind, elements: BTreeMap::new() };
     let mut scope = empty(SCOPE, SetKind::InterfaceAndAddress);
+    let mut workers = empty(WORKERS_IN_SCOPE, SetKind::InterfaceAndAddress);
     let mut same_bridge = empty(SAME_BRIDGE, SetKind::InterfacePairs);
     let mut internal = empty(INTERNAL, SetKind::Interfaces);
     let mut ipv6_scope = empty("scope6", SetKind::InterfaceAndIpv6Address);
@@ -425,6 +432,7 @@ fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) 
         let element =
             |second: &[u8]| (Element { key: [&name[..], second].concat(), ends_range: false }, bridge.comment.clone());
         scope.elements.extend(bridge.remote_subnets.iter().map(|subnet| element(&subnet.octets())));
+        workers.elements.extend(bridge.workers.iter().map(|address| element(&address.octets())));
         same_bridge.elements.extend([element(&name)]);
         internal.elements.extend(bridge.internal.then(|| element(&[])));
         if let Some(subnets) = &bridge.remote_ipv6_subnets {
@@ -432,7 +440,7 @@ fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) 
             dual_stack.elements.extend([element(&[])]);
         }
     }
-    vec![scope, same_bridge, internal, ipv6_scope, dual_stack]
+    vec![scope, same_bridge, internal, ipv6_scope, dual_stack, workers]
 }
 
 fn ranges(name: &'static str, ranges: &[impl Into<IpNet> + Copy]) -> Set {

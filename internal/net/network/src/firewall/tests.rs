@@ -20,6 +20,7 @@ fn policy(scopes: u32) -> Policy {
                 internal: number == 0,
                 remote_subnets,
                 remote_ipv6_subnets: (number % 2 == 1).then_some(ipv6),
+                workers: [[10, 16, 0, 9].into()].into(),
             },
         )
     };
@@ -136,6 +137,27 @@ fn a_worker_reaches_only_its_replication_port_and_containers_only_with_the_ingre
         firewall.apply(Policy { workers, ..policy(2) }).unwrap();
         assert_eq!(["10.16.0.1:7800", "10.16.0.1:7801", "10.9.0.2:80"].map(connects), [true, false, false]);
         assert_eq!(firewall.attempts().unwrap()[0].forwarded > 0, serves_ingress);
+    }
+}
+
+#[test]
+fn a_worker_can_report_a_missing_container_only_to_its_own_networks() {
+    const TEST: &str = "a_worker_can_report_a_missing_container_only_to_its_own_networks";
+    let Some(((node, peer), container)) = node_and_peer(TEST).zip(Namespace::new(TEST)) else { return };
+    node.shell(&format!("ip link set container netns {}; ip route add 10.0.1.0/26 via 10.16.0.2", container.path()));
+    container
+        .shell("ip link set container up; ip address add 10.9.0.2/26 dev container; ip route add default via 10.9.0.1");
+    peer.shell("echo 1 >/proc/sys/net/ipv4/ip_forward; ip route add unreachable 10.0.1.0/26");
+    let (mut firewall, worker) = (node.inside(Firewall::open).unwrap(), Ipv4Addr::new(10, 16, 0, 2));
+    for (bridge, expected) in
+        [("jaco-0000000001", io::ErrorKind::HostUnreachable), ("jaco-0000000000", io::ErrorKind::TimedOut)]
+    {
+        let mut policy = Policy { workers: [(worker, WorkerAccess::default())].into(), ..policy(2) };
+        policy.bridges.get_mut(bridge).unwrap().workers.insert(worker);
+        firewall.apply(policy).unwrap();
+        let timeout = Duration::from_secs(if expected == io::ErrorKind::TimedOut { 1 } else { 10 });
+        let attempt = container.inside(|| TcpStream::connect_timeout(&"10.0.1.2:80".parse().unwrap(), timeout));
+        assert_eq!(attempt.unwrap_err().kind(), expected);
     }
 }
 
@@ -330,7 +352,7 @@ fn only_bridge_changes_yield_an_element_diff() {
         Some([changes.removed, changes.added].map(|sets| sets.iter().map(|set| set.elements.len()).sum::<usize>()))
     };
     assert_eq!(counts(&policy(2)), Some([0, 0]));
-    assert_eq!([counts(&policy(1)), counts(&policy(3))], [Some([10, 0]), Some([0, 5])]);
+    assert_eq!([counts(&policy(1)), counts(&policy(3))], [Some([11, 0]), Some([0, 6])]);
     let mut changed = policy(2);
     let bridge = changed.bridges.get_mut("jaco-0000000001").unwrap();
     bridge.internal = true;

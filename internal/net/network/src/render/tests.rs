@@ -28,6 +28,16 @@ fn host_network_inside_the_pool_is_neither_filtered_nor_routed() {
 }
 
 #[test]
+fn a_bridge_lists_the_workers_that_have_a_subnet_of_its_network() {
+    let cluster = shop(service(2, "{}"));
+    let workers = || cluster.world(&LocalState::default()).policy.bridges.into_values().next().unwrap().workers;
+    assert_eq!(workers(), [].into());
+    let other = cluster.view().get::<Node>(&NodeId(2).to_string()).unwrap().clone();
+    cluster.put(Node { role: jaco_types::NodeRole::Worker, ..other });
+    assert_eq!(workers(), [[10, 245, 0, 2].into()].into());
+}
+
+#[test]
 fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
     let cluster = shop(ServiceSpec { keep_client_address: true, ..service(2, "{}") });
     for host_port in 2000..4000 {
