@@ -5,7 +5,8 @@
 //! - the number of voters is odd, and at most seven;
 //! - a new node starts as a learner. Learners whose log has caught up are promoted in hostname order;
 //! - if there are too many voters, the last by hostname is demoted. A dead voter is demoted before any live one, and
-//!   the leader is never demoted.
+//!   the leader is never demoted;
+//! - no step leaves the voters without a live majority.
 
 use jaco_types::{Hostname, NodeId};
 
@@ -97,21 +98,21 @@ fn removal_step(
     if let Some((id, _)) = learner {
         return Some(MembershipStep::Remove(*id));
     }
-    let voters: Vec<NodeId> =
-        removed.into_iter().filter(|(_, suffrage)| *suffrage == Suffrage::Voter).map(|(id, _)| id).collect();
-    let first = voters.first()?;
-    // A live voter must remain, so in a two-node cluster with one voter, the other node is promoted first.
-    if !staying.iter().any(|node| node.suffrage == Suffrage::Voter && node.live) {
-        return promotion_step(staying);
-    }
+    let is_live = |id: NodeId| nodes.iter().any(|node| node.id == id && node.live);
+    let outgoing = removed.into_iter().filter(|(_, suffrage)| *suffrage == Suffrage::Voter).map(|(id, _)| id);
+    let mut voters = Vec::from_iter(outgoing);
     // The leader goes last, because it cannot demote itself.
-    match voters.iter().find(|id| **id != leader) {
-        Some(voter) => Some(MembershipStep::Demote(*voter)),
-        None => staying
-            .iter()
-            .find(|node| node.suffrage == Suffrage::Voter && node.live && node.id != *first)
-            .map(|node| MembershipStep::TransferLeadership(node.id)),
+    voters.sort_by_key(|id| (*id == leader, is_live(*id)));
+    let first = *voters.first()?;
+    let staying_voters = || staying.iter().filter(|node| node.suffrage == Suffrage::Voter);
+    // A live voter must remain, so in a two-node cluster with one voter, the other node is promoted first.
+    let Some(successor) = staying_voters().find(|node| node.live) else { return promotion_step(staying) };
+    let remaining = Vec::from_iter(staying_voters().map(|node| node.id).chain(voters[1..].iter().copied()));
+    if is_live(first) && 2 * remaining.iter().filter(|id| is_live(**id)).count() <= remaining.len() {
+        let dead = staying_voters().rfind(|node| !node.live);
+        return promotion_step(staying).or(dead.map(|node| MembershipStep::Demote(node.id)));
     }
+    Some(if first == leader { MembershipStep::TransferLeadership(successor.id) } else { MembershipStep::Demote(first) })
 }
 
 /// Returns the next step toward the desired number of live voters.

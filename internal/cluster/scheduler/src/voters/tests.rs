@@ -114,6 +114,20 @@ fn a_node_without_a_record_is_taken_out_of_the_membership() {
     );
 }
 
+#[test]
+fn a_dead_voter_loses_its_vote_before_a_live_one_leaves() {
+    let mut members: Vec<NodeRaftState> = (1..=3).map(|id| member(id, Suffrage::Voter)).collect();
+    (members[1].leaving, members[2].live) = (true, false);
+    let steps = settle(&mut members, &mut BTreeMap::new(), &mut NodeId(1));
+    assert_eq!(steps[..2], [MembershipStep::Demote(NodeId(3)), MembershipStep::Demote(NodeId(2))]);
+    assert_eq!(voters(&members), [1]);
+}
+
+fn has_quorum(members: &[NodeRaftState], removed: &BTreeMap<NodeId, Suffrage>) -> bool {
+    let live = members.iter().filter(|member| member.live && member.suffrage == Suffrage::Voter).count();
+    2 * live > voters(members).len() + removed.values().filter(|suffrage| **suffrage == Suffrage::Voter).count()
+}
+
 fn any_member(id: u64) -> impl Strategy<Value = NodeRaftState> {
     let suffrage = prop_oneof![Just(Suffrage::None), Just(Suffrage::Learner), Just(Suffrage::Voter)];
     (suffrage, prop::bool::weighted(0.8), prop::bool::weighted(0.2), prop::bool::weighted(0.7)).prop_map(
@@ -143,7 +157,9 @@ proptest! {
                 }
                 MembershipStep::AddLearner(_) => {}
             }
+            let had_quorum = has_quorum(&members, &removed);
             apply_step(&mut members, &mut removed, &mut leader, step);
+            prop_assert!(!had_quorum || has_quorum(&members, &removed), "{step:?} loses the quorum");
             prop_assert!(!voters(&members).is_empty());
         }
         prop_assert_eq!(membership_step(&members, &list(&removed), leader), None, "it never ends");
