@@ -51,7 +51,8 @@ impl View {
     /// Returns the nodes that may have data of Docker Compose: all but the workers that have reported no project.
     pub fn possible_compose_hosts(&self) -> impl Iterator<Item = &Node> {
         let has_none = |node: &Node| {
-            self.get::<HostPaths>(&node.id.to_string()).is_some_and(|own| own.compose_projects.is_empty())
+            let report = self.get::<HostPaths>(&node.id.to_string());
+            report.and_then(|report| report.compose_projects.as_ref()).is_some_and(BTreeSet::is_empty)
         };
         self.list::<Node>().filter(move |node| node.is_manager() || !has_none(node))
     }

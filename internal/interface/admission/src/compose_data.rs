@@ -59,9 +59,8 @@ fn check_unresponsive_node(
     node: &Node,
 ) -> Result<Option<v1::Remark>, UserError> {
     let host = &node.hostname;
-    let reported = view.get::<HostPaths>(&node.id.to_string());
-    let has_project =
-        |project: &String| reported.is_some_and(|reported| reported.compose_projects.contains(&store_key(project)));
+    let reported = view.get::<HostPaths>(&node.id.to_string()).and_then(|report| report.compose_projects.as_ref());
+    let has_project = |project: &String| reported.is_some_and(|reported| reported.contains(&store_key(project)));
     let text = match (request.compose_data(), candidate_projects(spec, request).into_iter().find(has_project)) {
         (ComposeData::Leave, _) => return Ok(None),
         (ComposeData::Unspecified, None) if spec.volumes.is_empty() => return Ok(None),

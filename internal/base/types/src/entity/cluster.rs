@@ -433,9 +433,9 @@ pub struct HostPaths {
     /// Whether each path exists, keyed by [`crate::store_key`].
     pub exists: BTreeMap<String, bool>,
     /// The Compose projects that have volumes on the node, keyed by [`crate::store_key`]. The first apply of a
-    /// deployment falls back to this list if the node is unresponsive.
+    /// deployment falls back to this list if the node is unresponsive. `None` until Docker has responded.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub compose_projects: BTreeSet<String>,
+    pub compose_projects: Option<BTreeSet<String>>,
 }
 
 impl HostPaths {

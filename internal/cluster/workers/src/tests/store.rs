@@ -175,9 +175,10 @@ async fn operations_leave_out_the_workers_that_they_do_not_concern() {
     let report = |node, projects: &[&str]| jaco_types::HostPaths {
         node,
         exists: Default::default(),
-        compose_projects: projects.iter().map(ToString::to_string).collect(),
+        compose_projects: Some(projects.iter().map(ToString::to_string).collect()),
     };
     rig.write(|all| _ = all.put(report(NodeId(1), &[])).put(report(WEB, &[])).put(report(DB, &["old"]))).await;
+    rig.write(|all| _ = all.put(jaco_types::HostPaths { compose_projects: None, ..report(VAULT, &[]) })).await;
     let view = rig.view();
     assert_eq!(Vec::from_iter(view.possible_compose_hosts().map(|node| node.id.0)), [1, 2, 3, DB.0, VAULT.0]);
     assert_eq!(view.nodes_concerning(&deployment_name("bank")), [1, 2, 3, VAULT.0].map(NodeId).into());

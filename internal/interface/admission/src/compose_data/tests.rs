@@ -111,7 +111,7 @@ fn an_unresponsive_node_blocks_a_copy_and_an_apply_if_it_reported_data() {
     let choices = [ComposeData::Copy, ComposeData::Unspecified, ComposeData::Leave];
     assert_eq!(choices.map(outcome), ["refuses", "warns", "goes on"]);
     let report =
-        HostPaths { node: NodeId(1), exists: Default::default(), compose_projects: [store_key("notes")].into() };
+        HostPaths { node: NodeId(1), exists: Default::default(), compose_projects: Some([store_key("notes")].into()) };
     cluster.write(|transaction| _ = transaction.put(report)).unwrap();
     assert_eq!(choices.map(outcome), ["refuses", "refuses", "goes on"]);
 }

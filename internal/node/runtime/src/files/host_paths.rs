@@ -61,7 +61,7 @@ impl Files {
         }
         let before = view.get::<HostPaths>(&key);
         let compose_projects = if view.records_volumes() { self.compose_projects().await } else { None };
-        let compose_projects = compose_projects.or_else(|| Some(before?.compose_projects.clone())).unwrap_or_default();
+        let compose_projects = compose_projects.or_else(|| before?.compose_projects.clone());
         let mut report = HostPaths { node: self.node, exists: BTreeMap::new(), compose_projects };
         for (path, needs_check) in needs_check.into_iter().take(HostPaths::MAX_PATHS) {
             let exists = match before.and_then(|before| before.has(path)) {

@@ -109,7 +109,7 @@ impl Worker {
             transaction.put(HostPaths {
                 node: self.node,
                 exists: Default::default(),
-                compose_projects: BTreeSet::new(),
+                compose_projects: Some(BTreeSet::new()),
             });
         }
         self.running.store(view.on_node::<ReplicaObserved>(self.node).count(), Ordering::Relaxed);

@@ -49,7 +49,8 @@ impl EngineVolumes for FakeEngine {
     }
 
     fn label_values(&self, label: &str) -> Call<'_, BTreeSet<String>> {
-        let found = self.state().volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect();
-        Box::pin(async { Ok(found) })
+        ready(self.respond(|state, _| {
+            Ok(state.volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect())
+        }))
     }
 }

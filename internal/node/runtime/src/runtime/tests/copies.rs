@@ -107,10 +107,15 @@ async fn a_node_reports_the_compose_projects_that_have_volumes_there() {
     let (name, labels) =
         ("notes_db".to_owned(), [("com.docker.compose.project".to_owned(), "notes".to_owned())].into());
     let volume = crate::engine::Volume { name: name.clone(), mountpoint: String::new(), labels, options: [].into() };
-    fixture.runtime.report_host_paths().await.unwrap();
+    let reported = async || {
+        fixture.runtime.report_host_paths().await.unwrap();
+        fixture.bench.store.view().get::<jaco_types::HostPaths>(&NODE.to_string()).unwrap().compose_projects.clone()
+    };
+    fixture.engine.state().down = true;
+    assert_eq!(reported().await, None, "unknown is not none");
+    fixture.engine.state().down = false;
+    assert_eq!(reported().await, Some([].into()));
     fixture.engine.state().volumes.insert(name, volume);
     sleep(Duration::from_secs(30)).await;
-    fixture.runtime.report_host_paths().await.unwrap();
-    let report = fixture.bench.store.view().get::<jaco_types::HostPaths>(&NODE.to_string()).cloned().unwrap();
-    assert_eq!(report.compose_projects, [jaco_types::store_key("notes")].into());
+    assert_eq!(reported().await, Some([jaco_types::store_key("notes")].into()));
 }
