@@ -11,10 +11,10 @@ pub fn create_directory(path: &Path) -> Result<(), UserError> {
     create_private_directory(path).map_err(|error| write_error(path, &error))
 }
 
-/// Writes a file with mode 0600 under a temporary name, syncs it, and renames it into place.
+/// Writes a file with mode 0600 under a temporary name, and renames it into place. It then survives a power failure.
 pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), UserError> {
     AtomicFile::unique_in(&path.with_file_name(""), ".jaco-")
-        .and_then(|file| file.commit_with(content.as_ref(), path, Durability::File))
+        .and_then(|file| file.commit_with(content.as_ref(), path, Durability::Full))
         .map_err(|error| write_error(path, &error))
 }
 

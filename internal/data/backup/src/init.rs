@@ -178,20 +178,25 @@ fn record(
     };
     if is_new_repository {
         settings.since_ms = backups.now_ms();
-        for result in view.list::<BackupResult>() {
-            if result.is_running {
-                return Err(InitError::BackupRunning.into());
-            }
-            let key = result.key();
-            transaction
-                .check_unchanged::<BackupResult>(&key, view.version::<BackupResult>(&key))
-                .delete::<BackupResult>(key);
-        }
+        delete_results(&mut transaction, view)?;
     }
     transaction
         .check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY))
         .put(settings);
     Ok(transaction)
+}
+
+pub(crate) fn delete_results(transaction: &mut Transaction, view: &View) -> Result<(), UserError> {
+    for result in view.list::<BackupResult>() {
+        if result.is_running {
+            return Err(InitError::BackupRunning.into());
+        }
+        let key = result.key();
+        transaction
+            .check_unchanged::<BackupResult>(&key, view.version::<BackupResult>(&key))
+            .delete::<BackupResult>(key);
+    }
+    Ok(())
 }
 
 /// Detects a missing restic or a blocking firewall now, rather than during the nightly backup.

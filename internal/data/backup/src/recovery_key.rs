@@ -5,11 +5,12 @@
 
 use jaco_controlplane::rotate_recovery_key;
 use jaco_identity::RecoveryKey;
-use jaco_proto::v1;
-use jaco_state::{View, commit};
-use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, RecoveryRecipient, UserError};
+use jaco_proto::v1::{self, backup_task_request::RotateRecoveryKey};
+use jaco_state::{Retry, UpdateError, View, update};
+use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, Hostname, RecoveryRecipient, UserError};
 
 use crate::error::{InitError, TaskError};
+use crate::init::delete_results;
 use crate::restic::{Access, Command, failure};
 use crate::{Backups, done, recovery_recipient};
 
@@ -17,8 +18,12 @@ use crate::{Backups, done, recovery_recipient};
 const MAX_PASSWORDS: usize = 20;
 
 /// Runs on the leader. It excludes backups, whose tags would otherwise name the wrong key.
-pub(crate) async fn rotate(backups: &Backups, new_key: &str, actor: &str) -> Result<v1::BackupEvent, UserError> {
-    let key = RecoveryKey::parse(new_key).map_err(|error| InitError::MalformedKey(error.to_string()))?;
+pub(crate) async fn rotate(
+    backups: &Backups,
+    request: &RotateRecoveryKey,
+    actor: &str,
+) -> Result<v1::BackupEvent, UserError> {
+    let key = RecoveryKey::parse(&request.new_key).map_err(|error| InitError::MalformedKey(error.to_string()))?;
     let _lock = backups.0.task_lock.try_lock().map_err(|_| TaskError::AlreadyRunning)?;
     let view = backups.current_view().await?;
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::RECOVERY_ROTATION_LEVEL) {
@@ -31,18 +36,38 @@ pub(crate) async fn rotate(backups: &Backups, new_key: &str, actor: &str) -> Res
     if old.previous_ids.contains(&id) {
         return Err(InitError::ReusedKey(id).into());
     }
-    let has_repository = add_to_repository(backups, &view, &key).await?;
-    let mut transaction = rotate_recovery_key(&view, &backups.parts().encryption, &key.public(), actor)?;
-    transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY));
-    commit(&*backups.parts().store, transaction).await.map_err(|error| error.user_error())?;
+    let has_repository = !request.forget_repository && add_to_repository(backups, &view, &key).await?;
+    // restic has taken seconds, in which a node may have joined or the data key may have been rotated.
+    let plan = |current: &View| {
+        if recovery_recipient(current).id() != old.id() || repository(current) != repository(&view) {
+            return Err(InitError::ChangedDuringRotation.into());
+        }
+        let mut transaction = rotate_recovery_key(current, &backups.parts().encryption, &key.public(), actor)?;
+        transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, current.version::<BackupSettings>(CLUSTER_KEY));
+        if request.forget_repository && repository(current).is_some() {
+            delete_results(&mut transaction, current)?;
+            transaction.delete::<BackupSettings>(CLUSTER_KEY);
+        }
+        Ok::<_, UserError>(Some(transaction))
+    };
+    update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
     let mut lines = vec![
-        format!("The recovery key is now {id}. Store its file outside the cluster, and make a backup."),
+        format!("The recovery key is now {id}. Store its file outside the cluster."),
         format!("Keep the old key, {}: restoring the cluster from an earlier backup needs it.", old.id()),
     ];
-    lines.extend(has_repository.then(|| {
-        "The old key still opens the repository. If it has leaked, run `jaco backup init` with a new one.".to_owned()
+    lines.push(String::from(if has_repository {
+        "The old key still opens the repository. If it has leaked, run `jaco backup init` with a new repository. \
+         Then make a backup."
+    } else {
+        "The cluster has no backup repository. Set one up with `jaco backup init`, or make a backup set."
     }));
     Ok(done(lines, Vec::new()))
+}
+
+/// Identifies the cluster's repository. One that is created anew at the same location has another start time.
+fn repository(view: &View) -> Option<(&str, Option<&Hostname>, u64)> {
+    let settings = view.get::<BackupSettings>(CLUSTER_KEY)?;
+    Some((&settings.repository, settings.node.as_ref(), settings.since_ms))
 }
 
 /// Adds the key, and the password that a cluster derives from it after a restore. Returns `false` without a repository.

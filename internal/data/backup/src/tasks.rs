@@ -58,9 +58,7 @@ pub(crate) async fn run_for_operator(
     output: &Output<v1::BackupEvent>,
 ) -> Result<v1::BackupEvent, UserError> {
     if let Some(backup_task_request::Task::RotateRecoveryKey(rotation)) = &request.task {
-        return output
-            .until_disconnected(crate::recovery_key::rotate(backups, &rotation.new_key, &request.identity))
-            .await;
+        return output.until_disconnected(crate::recovery_key::rotate(backups, rotation, &request.identity)).await;
     }
     let is_backup = matches!(request.task, Some(backup_task_request::Task::Backup(_)));
     let mut view = backups.current_view().await?;

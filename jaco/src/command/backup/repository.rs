@@ -66,13 +66,17 @@ pub(super) async fn prune(invocation: &Invocation<'_>) -> Result<(), Failure> {
 }
 
 /// The key is saved before the cluster uses it, so that an interruption cannot lose it.
-pub async fn rotate_recovery_key(file: &Path, invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub async fn rotate_recovery_key(
+    file: &Path,
+    forget_repository: bool,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
     let is_new = !file.exists() && file != "-";
     if is_new {
         crate::private_file::write(file, format!("{}\n", jaco_client::secrets::new_recovery_key()?.reveal().as_str()))?;
     }
-    let result =
-        run(Task::RotateRecoveryKey(RotateRecoveryKey { new_key: read_file(file)? }), "rotate", invocation).await;
+    let request = RotateRecoveryKey { new_key: read_file(file)?, forget_repository };
+    let result = run(Task::RotateRecoveryKey(request), "rotate", invocation).await;
     if result.is_err() && is_new {
         invocation.note(&format!(
             "The key in {} may not be in use yet. Keep both keys, and retry with this file.",

@@ -31,13 +31,15 @@ pub(super) async fn demote(hostname: &str, invocation: &Invocation<'_>) -> Resul
         let text = format!("Node {hostname} is already a worker.");
         return update(hostname, Change::Role(NodeRole::Worker.into()), text, invocation).await;
     }
+    // A node that demotes itself responds before it has left the Raft group.
     let text = format!(
-        "Node {hostname} is a worker, and serves routes only with `jaco node ingress {hostname} on`. It has had every \
-         key of the cluster. The data key is being replaced. Before you treat the node as untrusted, also:\n  \
+        "Node {hostname} is demoted once `jaco node list` shows it as a worker, and the data key is then replaced. It \
+         serves routes only with `jaco node ingress {hostname} on`. It has had every key of the cluster. Before you \
+         treat the node as untrusted, also:\n  \
          - replace the cluster CA with `jaco cluster rotate-ca`\n  \
          - change all secrets, registry passwords and TLS keys\n  \
          - change the credentials for DNS, alerts, Git and single sign-on\n  \
-         - run `jaco backup init` with a new repository and new credentials"
+         - run `jaco cluster rotate-recovery-key`, then `jaco backup init` with a new repository and new credentials"
     );
     update(hostname, Change::Role(NodeRole::Worker.into()), text, invocation).await
 }

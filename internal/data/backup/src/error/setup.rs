@@ -64,8 +64,10 @@ pub(crate) enum InitError {
     RotationUnsupported,
     #[error("the cluster has had recovery key {0} before; name a file that does not exist, to generate a new key")]
     ReusedKey(String),
-    #[error("the repository has too many passwords; remove old ones with `restic key remove`, or use a new repository")]
+    #[error("the repository has too many passwords; run `jaco backup init` with a new repository first")]
     TooManyPasswords,
+    #[error("the recovery key or the repository changed during the rotation; run it again with the same file")]
+    ChangedDuringRotation,
     #[error("a directory repository is local to one node; specify the node with --node")]
     NodeNeeded,
     #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
@@ -85,7 +87,9 @@ impl From<InitError> for UserError {
                 coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file")
             }
             InitError::NodeNeeded | InitError::NodeNotNeeded | InitError::OnWorker(_) => coded(ErrorCode::Usage),
-            InitError::BackupRunning | InitError::TooManyPasswords => coded(ErrorCode::Conflict),
+            InitError::ChangedDuringRotation | InitError::BackupRunning | InitError::TooManyPasswords => {
+                coded(ErrorCode::Conflict)
+            }
         }
     }
 }

@@ -3,14 +3,15 @@
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::backup_task_request::{RotateRecoveryKey, Task};
 use jaco_testkit::cluster_meta;
-use jaco_types::{ClusterMeta, ErrorCode};
+use jaco_types::{BackupResult, BackupSettings, CLUSTER_KEY, ClusterMeta, ErrorCode};
 
 use super::restores::backed_up;
 use super::rig::{DB, Rig, wait_for_result};
 use crate::{Command, recovery_recipient};
 
 async fn rotate(rig: &Rig, key: &RecoveryKey) -> Result<(), ErrorCode> {
-    let task = Task::RotateRecoveryKey(RotateRecoveryKey { new_key: key.reveal().to_string() });
+    let task =
+        Task::RotateRecoveryKey(RotateRecoveryKey { new_key: key.reveal().to_string(), forget_repository: false });
     wait_for_result(rig.start(task)).await.1.map(drop).map_err(|error| error.code)
 }
 
@@ -48,4 +49,38 @@ async fn a_key_that_the_repository_rejects_is_not_used_and_a_retry_finishes_the_
         let passwords = &rig.repository().passwords;
         assert!(passwords.contains(key.reveal().as_str()) && passwords.contains(key.repository_password().as_str()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_during_a_rotation_is_never_reported_as_success_without_the_new_key() {
+    for (repository, expected) in [(None, Ok(())), (Some("/other"), Err(ErrorCode::Conflict))] {
+        let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
+        raise_level(&rig);
+        let mut settings = rig.view().get::<BackupSettings>(CLUSTER_KEY).unwrap().clone();
+        settings.drill = None;
+        settings.repository = repository.map_or(settings.repository, str::to_owned);
+        let passwords = rig.repository().passwords.len();
+        let change = async {
+            while rig.repository().passwords.len() == passwords {
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+            assert!(recovery_recipient(&rig.view()).previous_ids.is_empty(), "the rotation has already finished");
+            rig.cluster.write(|transaction| _ = transaction.put(settings)).unwrap();
+        };
+        assert_eq!(tokio::join!(rotate(&rig, &new), change).0, expected);
+        assert_eq!(recovery_recipient(&rig.view()).public_key == new.public().to_string(), expected.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_has_lost_its_key_and_its_repository_can_make_backups_again() {
+    let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
+    raise_level(&rig);
+    *rig.repository() = Default::default();
+    assert_eq!(rotate(&rig, &new).await, Err(ErrorCode::RepositoryUnavailable));
+    let request = RotateRecoveryKey { new_key: new.reveal().to_string(), forget_repository: true };
+    wait_for_result(rig.start(Task::RotateRecoveryKey(request))).await.1.unwrap();
+    assert_eq!((rig.view().count::<BackupSettings>(), rig.view().count::<BackupResult>()), (0, 0));
+    rig.init(|request| request.recovery_key = new.reveal().to_string()).await.unwrap();
+    wait_for_result(rig.start_backup()).await.1.unwrap();
 }

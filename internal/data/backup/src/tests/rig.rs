@@ -137,8 +137,10 @@ impl Rig {
         let meta = ClusterMeta { feature_level: ClusterMeta::BACKUPS_LEVEL, ..cluster_meta() };
         let authority = Authority::generate(&meta.cluster_id, NEW_YEAR_2027).unwrap();
         let data_key = first_data_key(&meta, &authority, node("a"), &secret.public(), &key.public()).unwrap().0;
+        let first = cluster.store.view().get::<jaco_types::Node>(&node("a").to_string()).unwrap().clone();
         let fill = |transaction: &mut jaco_state::Transaction| {
             transaction.put(meta).put(data_key).put(RecoveryRecipient::new(key.public()));
+            transaction.put(jaco_types::Node { seal_key: secret.public().to_string(), ..first });
             deployed(shop()).put_into(transaction);
             for (name, host) in [("db", "b"), ("files", "c")] {
                 let writers =
