@@ -144,18 +144,19 @@ impl Consensus for ClusterConsensus {
     fn status(&self) -> ConsensusStatus {
         let leadership = self.node_store.shared().leadership();
         let quorum = has_quorum(leadership, self.since_quorum_contact());
+        let local_finding = self.node_store.self_check().borrow().finding().map(|finding| (self.node, finding));
         let Some(raft) = self.node_store.raft() else {
+            let (index, findings) = (self.node_store.view().index(), Vec::from_iter(local_finding));
             let leader =
                 if let Leadership::Follower { leader } = leadership { leader.filter(|_| quorum) } else { None };
-            return ConsensusStatus { leader, index: self.node_store.view().index(), quorum, ..Default::default() };
+            return ConsensusStatus { leader, index, quorum, findings, ..Default::default() };
         };
         let status = raft.status();
         let now = self.sessions.now();
         let now_ms = self.clock.now_ms();
         let last_seen = |seen_at: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(seen_at)));
         let mut findings = raft.self_check_findings();
-        let local_finding = raft.self_check().borrow().finding();
-        findings.extend(local_finding.map(|finding| (self.node, finding)));
+        findings.extend(local_finding);
         ConsensusStatus {
             // Report no leader without a quorum, even if Raft still has one.
             leader: if quorum { status.leader } else { None },

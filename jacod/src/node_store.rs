@@ -6,7 +6,7 @@ use std::time::Duration;
 use jaco_consensus::{Predecessor, ReplicatedStore, SelfCheck};
 use jaco_state::{ProposeError, Store, View};
 use jaco_types::NodeId;
-use jaco_workers::WorkerStore;
+use jaco_workers::{WorkerSelfCheck, WorkerStore};
 use tokio::sync::watch;
 
 /// This node's store. Cheap to clone.
@@ -14,21 +14,21 @@ use tokio::sync::watch;
 pub(crate) enum NodeStore {
     /// On a manager, and on a node that is not part of a cluster.
     Raft(ReplicatedStore),
-    Worker(WorkerStore),
+    Worker(WorkerStore, WorkerSelfCheck),
 }
 
 impl NodeStore {
     pub(crate) fn shared(&self) -> Arc<dyn Store> {
         match self {
             NodeStore::Raft(store) => Arc::new(store.clone()),
-            NodeStore::Worker(store) => Arc::new(store.clone()),
+            NodeStore::Worker(store, _) => Arc::new(store.clone()),
         }
     }
 
     pub(crate) fn view(&self) -> View {
         match self {
             NodeStore::Raft(store) => store.view(),
-            NodeStore::Worker(store) => store.view(),
+            NodeStore::Worker(store, _) => store.view(),
         }
     }
 
@@ -37,40 +37,43 @@ impl NodeStore {
     }
 
     pub(crate) fn worker(&self) -> Option<&WorkerStore> {
-        if let NodeStore::Worker(store) = self { Some(store) } else { None }
+        if let NodeStore::Worker(store, _) = self { Some(store) } else { None }
     }
 
     /// Waits until the view contains everything that was acknowledged before the node started.
     pub(crate) async fn ready(&self) -> Result<View, ProposeError> {
         match self {
             NodeStore::Raft(store) => store.ready().await,
-            NodeStore::Worker(store) => store.linearizable_view().await,
+            NodeStore::Worker(store, _) => store.linearizable_view().await,
         }
     }
 
     pub(crate) fn since_quorum_contact(&self) -> Duration {
         match self {
             NodeStore::Raft(store) => store.since_quorum_contact(),
-            NodeStore::Worker(store) => store.since_quorum_contact(),
+            NodeStore::Worker(store, _) => store.since_quorum_contact(),
         }
     }
 
     pub(crate) fn record_quorum_contact(&self) {
         match self {
             NodeStore::Raft(store) => store.record_quorum_contact(),
-            NodeStore::Worker(store) => store.record_quorum_contact(),
+            NodeStore::Worker(store, _) => store.record_quorum_contact(),
         }
     }
 
-    /// Returns the results of the check for a clone or a disk snapshot, which only Raft members make.
+    /// Returns the results of the check for a clone or a disk snapshot.
     pub(crate) fn self_check(&self) -> watch::Receiver<SelfCheck> {
-        self.raft().map_or_else(|| watch::channel(SelfCheck::Passed).1, ReplicatedStore::self_check)
+        match self {
+            NodeStore::Raft(store) => store.self_check(),
+            NodeStore::Worker(_, check) => check.results(),
+        }
     }
 
     pub(crate) async fn shutdown(&self) {
         match self {
             NodeStore::Raft(store) => store.shutdown().await,
-            NodeStore::Worker(store) => store.stop(),
+            NodeStore::Worker(store, _) => store.stop(),
         }
     }
 }

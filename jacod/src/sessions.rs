@@ -135,4 +135,10 @@ impl SessionEvents for SessionReceiver {
     fn role_changed(&self) {
         self.role_changed.cancel();
     }
+
+    fn cloned(&self, original: String) {
+        if let NodeStore::Worker(_, check) = &self.node_store {
+            check.record_clone(original);
+        }
+    }
 }

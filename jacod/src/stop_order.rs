@@ -29,6 +29,7 @@ pub(crate) const GIT: &str = "git";
 pub(crate) const IMAGE_UPDATES: &str = "image-updates";
 pub(crate) const SANDBOXES: &str = "sandboxes";
 pub(crate) const SANDBOX_GATEWAY: &str = "sandbox-gateway";
+pub(crate) const SELF_CHECK: &str = "self-check";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const STORE: &str = "store";
 pub(crate) const UNUSED_CONNECTIONS: &str = "unused-connections";
@@ -75,5 +76,5 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     // The leader leaves a floating IP on this node as long as it sends heartbeats, so it must be renewed until then.
     &[FAILOVER, crate::replication::REPLICATION],
     // All other tasks need the connections between nodes and the store.
-    &[UNUSED_CONNECTIONS, SESSION, DISPATCHER, NODE_PORT, STORE],
+    &[UNUSED_CONNECTIONS, SELF_CHECK, SESSION, DISPATCHER, NODE_PORT, STORE],
 ];

@@ -114,6 +114,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     losses::a_cluster_with_new_addresses_comes_back_by_one_command,
     losses::a_node_that_lost_its_disk_is_replaced,
     snapshots::a_node_is_cloned_and_restored_from_a_snapshot,
+    snapshots::a_worker_is_cloned_and_restored_from_a_snapshot,
     recovery::the_only_survivor_recovers_the_cluster,
     recovery::the_data_key_is_rotated_under_writes,
     disks::writes_go_on_when_a_disk_is_full,

@@ -48,7 +48,10 @@ pub use options::{
 pub use owner::OwnerError;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
-pub use self_check::{MemorySequenceFile, SelfCheck, SelfCheckFinding, StartupAction};
+pub use self_check::{
+    MemorySequenceFile, SelfCheck, SelfCheckFinding, SequenceFile, StartupAction, StoredSequence, has_data,
+    record_sequence_number,
+};
 pub use snapshot::{MemorySnapshots, SnapshotOpenError, SnapshotStorage};
 pub use transport::{
     BoxStream, MessageError, NoPeers, PEER_FORMAT, PeerRequest, PeerResponse, PeerService, PeerTransport, RaftTarget,

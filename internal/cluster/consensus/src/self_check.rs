@@ -16,11 +16,14 @@
 mod file;
 mod gate;
 pub(crate) mod rules;
+mod transaction;
 
-pub use file::MemorySequenceFile;
-pub(crate) use file::{SequenceFile, StoredSequence};
+pub use file::{MemorySequenceFile, SequenceFile, StoredSequence};
 pub(crate) use gate::Gate;
 pub(crate) use rules::Floor;
+pub use rules::has_data;
+pub use transaction::record_sequence_number;
+pub(crate) use transaction::update_mark;
 
 /// The result of a node's check of whether it is a clone or was restored from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]

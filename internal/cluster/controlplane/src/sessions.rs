@@ -17,6 +17,7 @@
 mod admission;
 mod cgroup;
 mod clock;
+mod clones;
 mod confirm;
 mod delays;
 mod dial;

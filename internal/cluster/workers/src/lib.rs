@@ -23,6 +23,7 @@ mod dispatcher;
 mod projection;
 mod scope;
 mod selection;
+mod self_check;
 mod store;
 mod subscriptions;
 #[cfg(test)]
@@ -31,4 +32,5 @@ mod topics;
 
 pub use dispatcher::Dispatcher;
 pub use scope::{assigned_blobs, assigned_services};
+pub use self_check::WorkerSelfCheck;
 pub use store::{Leader, LeaderClient, WorkerStore};

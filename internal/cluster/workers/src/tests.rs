@@ -2,5 +2,6 @@
 
 mod rig;
 mod secrets;
+mod self_check;
 mod store;
 mod topics;

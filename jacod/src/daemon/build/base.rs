@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use jaco_client::NodeClient;
-use jaco_consensus::{Options as StoreOptions, PeerTransport, ReplicatedStore};
+use jaco_consensus::{Options as StoreOptions, PeerTransport, ReplicatedStore, SequenceFile};
 use jaco_controlplane::{ClusterWrites, Encryption};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
 use jaco_types::{Node, NodeId};
-use jaco_workers::WorkerStore;
+use jaco_workers::{WorkerSelfCheck, WorkerStore};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -51,7 +51,11 @@ pub(super) async fn open(
         None => NodeStore::Raft(ReplicatedStore::open(options).await?),
         Some(Membership { trust, node_client, .. }) if trust.record.is_worker => {
             let file = crate::role::prepare_worker(&config.data_dir).context("cannot prepare the data directory")?;
-            NodeStore::Worker(WorkerStore::open(file, Arc::new(node_client.clone())))
+            let store = WorkerStore::open(file, Arc::new(node_client.clone()));
+            let (address, path) = (config.advertised(config.cluster_addr), SequenceFile::path_in(&config.data_dir));
+            let check =
+                WorkerSelfCheck::open(store.clone(), node, &address.to_string(), SequenceFile::Disk(path.clone()));
+            NodeStore::Worker(store, check.with_context(|| format!("cannot read {}", path.display()))?)
         }
         Some(Membership { trust, node_client, .. }) => {
             options.transport = Arc::new(PeerTransport(node_client.clone()));

@@ -16,7 +16,9 @@ use crate::demand::{DEMAND_INTERVAL, DemandMeter};
 use crate::listeners::reject_all;
 use crate::node_store::NodeStore;
 use crate::sessions::{NodeReporter, SessionReceiver};
-use crate::stop_order::{API_TLS, DEMAND, DISPATCHER, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
+use crate::stop_order::{
+    API_TLS, DEMAND, DISPATCHER, METRICS, NODE_PORT, SELF_CHECK, SESSION, STORE, UNUSED_CONNECTIONS,
+};
 use crate::{data_plane, startup_check};
 
 /// The interval at which the Raft task is pinged and its progress is reported to the watchdog.
@@ -27,7 +29,8 @@ const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     match &parts.base.node_store {
         NodeStore::Raft(store) => spawn_store_watch(&parts.base, store),
-        NodeStore::Worker(store) => {
+        NodeStore::Worker(store, check) => {
+            spawn_self_check(&parts.base, check.clone());
             spawn_assignment(&parts.base, store);
             spawn_reject_all(&parts.base, API_TLS, &parts.listeners.api);
         }
@@ -45,6 +48,17 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_renewal(&parts.base, cluster);
     spawn_session(parts, cluster);
     spawn_connection_cleanup(&parts.base, cluster);
+}
+
+fn spawn_self_check(base: &Base, check: jaco_workers::WorkerSelfCheck) {
+    let interval = jaco_consensus::Limits::default().sequence_number_interval;
+    base.supervisor.spawn_service(SELF_CHECK, OnExit::Restart(Backoff::default()), move |context| {
+        let check = check.clone();
+        async move {
+            let result = check.run(interval, &context.shutdown).await;
+            result.map_err(|error| format!("cannot write this node's sequence number to disk: {error}"))
+        }
+    });
 }
 
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
@@ -211,11 +225,15 @@ fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
             .of_worker(cluster.trust.record.nodes.iter().map(|node| (node.node_id, node.address.clone())).collect());
     }
     let client = Arc::new(client);
-    let checks = base.node_store.self_check();
+    let (checks, is_worker) = (base.node_store.self_check(), cluster.trust.record.is_worker);
+    // A worker's check depends on its session.
+    let may_open = move |check: &SelfCheck| {
+        if is_worker { !matches!(check, SelfCheck::Cloned { .. }) } else { check.may_open_session() }
+    };
     base.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
         let (client, mut checks) = (Arc::clone(&client), checks.clone());
         async move {
-            context.shutdown.run_until_cancelled(startup_check::until(&mut checks, SelfCheck::may_open_session)).await;
+            context.shutdown.run_until_cancelled(startup_check::until(&mut checks, may_open)).await;
             client.run(context).await
         }
     });

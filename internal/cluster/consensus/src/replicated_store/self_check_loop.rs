@@ -7,10 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_state::{Leadership, ProposeError, Store, Transaction, View};
-use jaco_types::{
-    Actor, ClusterMeta, Kind, Node, NodeId, NodeMark, ReplicatedVolume, SequenceNumber, Stored, Tombstone,
-};
+use jaco_state::{Leadership, ProposeError, Store, View};
+use jaco_types::{ClusterMeta, Kind, Node, NodeId, NodeMark};
 use tokio::time::Instant;
 
 use super::peer_check::PeerCheckResults;
@@ -19,7 +17,7 @@ use super::{Inner, ReplicatedStore};
 use crate::log::LogWrite;
 use crate::options::Randomness;
 use crate::runtime::Runtime;
-use crate::self_check::{Floor, SelfCheck, SequenceFile, StoredSequence, rules};
+use crate::self_check::{Floor, SelfCheck, SequenceFile, StoredSequence, record_sequence_number, rules, update_mark};
 
 /// The time between two passes while there are nodes to query or a sequence number to write.
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
@@ -323,16 +321,12 @@ impl<R: Runtime> SelfCheckLoop<R> {
         if inner.gate.machine_info().is_put_back && !(was_restored && floor.is_some()) {
             return Ok(false);
         }
-        let recorded = rules::known_sequence_number(&view, inner.node_id);
-        // An uncommitted sequence number is proposed again. If it were incremented instead, a clone and its original
-        // could keep superseding each other's numbers.
-        if self.stored.mark.count <= recorded.count {
-            let next_sequence_number =
-                SequenceNumber { count: recorded.count.saturating_add(1), id: self.randomness.next_u64() };
-            self.save(StoredSequence { mark: next_sequence_number.into(), ..self.stored.clone() }).await?;
+        self.save(self.stored.next(&view, inner.node_id, || self.randomness.next_u64())).await?;
+        let mut transaction =
+            record_sequence_number(&view, inner.node_id, self.stored.mark.into(), &inner.address, floor.is_some());
+        for learner in floor.iter().flat_map(|floor| &floor.learners_ahead) {
+            update_mark(&mut transaction, &view, *learner, |before| NodeMark { is_ahead: true, ..before });
         }
-        let transaction =
-            sequence_number_transaction(&view, inner.node_id, self.stored.mark.into(), &inner.address, floor.as_ref());
         let commit = self.unless_stopped(self.store.propose(transaction)).await??;
         let reached = tokio::time::timeout(inner.limits.request_timeout, self.store.reached(commit.index));
         let Ok(view) = self.unless_stopped(reached).await? else { return Ok(false) };
@@ -399,43 +393,6 @@ fn idle_delay(interval: Duration, since_write: Duration) -> Duration {
 /// Returns whether the cluster uses sequence numbers and the node belongs to it.
 fn has_sequence_numbers(view: &View, node: NodeId) -> bool {
     view.cluster().is_some_and(ClusterMeta::has_sequence_numbers) && view.get::<Node>(&node.to_string()).is_some()
-}
-
-/// Builds the transaction that records a sequence number. A node with a floor was restored from a snapshot.
-fn sequence_number_transaction(
-    view: &View,
-    node: NodeId,
-    next_sequence_number: SequenceNumber,
-    address: &str,
-    floor: Option<&Floor>,
-) -> Transaction {
-    let mut transaction = Transaction::new(Actor::Runtime);
-    transaction.check_absent::<Tombstone>(node.to_string());
-    let mut change = |node: NodeId, change: &dyn Fn(NodeMark) -> NodeMark| {
-        let key = node.to_string();
-        let before = view.get::<NodeMark>(&key).cloned().unwrap_or(NodeMark::initial(node));
-        transaction.check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key)).put(change(before));
-    };
-    let has_reverted_data = floor.is_some() && rules::has_data(view, node);
-    change(node, &|before| NodeMark {
-        mark: next_sequence_number,
-        address: address.to_owned(),
-        data_waits: before.data_waits || has_reverted_data,
-        ..before
-    });
-    for learner in floor.iter().flat_map(|floor| &floor.learners_ahead) {
-        change(*learner, &|before| NodeMark { is_ahead: true, ..before });
-    }
-    if floor.is_some() {
-        for record in view.list::<ReplicatedVolume>().filter(|record| record.has_role(node)) {
-            transaction
-                .check_unchanged::<ReplicatedVolume>(record.key(), view.version::<ReplicatedVolume>(&record.key()));
-            transaction.put(ReplicatedVolume { pair: record.pair.after_restore_of(node), ..record.clone() });
-        }
-        let hostname = view.get::<Node>(&node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
-        transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_reverted_data.to_string())]);
-    }
-    transaction
 }
 
 #[cfg(test)]

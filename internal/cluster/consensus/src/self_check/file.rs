@@ -7,8 +7,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use jaco_state::View;
+use jaco_types::{NodeId, SequenceNumber};
 use prost::Message;
 
+use super::rules::known_sequence_number;
 use crate::data_dir::replace_file;
 use crate::transport::EncodedSequenceNumber;
 
@@ -17,9 +20,9 @@ const FORMAT_VERSION: u32 = 1;
 
 /// The file content. A missing file is equivalent to the default. Never reuse or change a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct StoredSequence {
+pub struct StoredSequence {
     #[prost(message, required, tag = "1")]
-    pub mark: EncodedSequenceNumber,
+    pub(crate) mark: EncodedSequenceNumber,
     /// Whether the node was restored from a snapshot and has not caught up yet. After a crash, its log may be long
     /// enough to hide the restore.
     #[prost(bool, tag = "2")]
@@ -28,6 +31,31 @@ pub(crate) struct StoredSequence {
     /// reboots.
     #[prost(string, tag = "3")]
     pub original: String,
+}
+
+impl StoredSequence {
+    /// Returns the latest sequence number.
+    pub fn sequence_number(&self) -> SequenceNumber {
+        self.mark.into()
+    }
+
+    /// Returns whether the node was restored from a snapshot, judging by its committed sequence number in `view`.
+    pub fn is_restored(&self, view: &View, node: NodeId) -> bool {
+        self.is_put_back || self.sequence_number().lacks(known_sequence_number(view, node))
+    }
+
+    /// Returns the content with the next sequence number to commit.
+    #[must_use]
+    pub fn next(&self, view: &View, node: NodeId, random: impl FnOnce() -> u64) -> Self {
+        let committed = known_sequence_number(view, node);
+        // An uncommitted sequence number is proposed again. If it were incremented instead, a clone and its original
+        // could keep superseding each other's numbers.
+        if self.mark.count > committed.count {
+            return self.clone();
+        }
+        let mark = SequenceNumber { count: committed.count.saturating_add(1), id: random() };
+        StoredSequence { mark: mark.into(), ..self.clone() }
+    }
 }
 
 /// An in-memory replacement for the file, for simulations and tests. Every write is durable immediately.
@@ -42,18 +70,21 @@ impl Clone for MemorySequenceFile {
 
 /// Where the sequence number is stored.
 #[derive(Debug, Clone)]
-pub(crate) enum SequenceFile {
+pub enum SequenceFile {
+    /// In this file.
     Disk(PathBuf),
+    /// In memory.
     Memory(Arc<MemorySequenceFile>),
 }
 
 impl SequenceFile {
-    pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
+    /// Returns the path of the file.
+    pub fn path_in(data_dir: &Path) -> PathBuf {
         data_dir.join("raft/mark")
     }
 
     /// Reads the file. Blocks.
-    pub(crate) fn read(&self) -> io::Result<StoredSequence> {
+    pub fn read(&self) -> io::Result<StoredSequence> {
         let corrupt = || {
             let text = "the file is corrupt; delete it, and this node will be treated as restored from a snapshot";
             io::Error::new(io::ErrorKind::InvalidData, text)
@@ -66,7 +97,7 @@ impl SequenceFile {
     }
 
     /// Replaces the content, and returns when it is durable.
-    pub(crate) async fn write(&self, stored: StoredSequence) -> io::Result<()> {
+    pub async fn write(&self, stored: StoredSequence) -> io::Result<()> {
         match self.clone() {
             SequenceFile::Memory(memory) => {
                 *memory.0.lock().unwrap_or_else(PoisonError::into_inner) = stored;

@@ -42,7 +42,7 @@ pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
 }
 
 /// Returns whether containers store data on the node. That data changes even while the cluster state does not.
-pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
+pub fn has_data(view: &View, node: NodeId) -> bool {
     let keeps_data = |replica: &ReplicaDesired| {
         let service =
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));

@@ -25,6 +25,8 @@ fn reports(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, NodeReport> {
     let report = |known: &[&str]| NodeReport {
         hello: Default::default(),
         last_seen: Default::default(),
+        sequence: 1,
+        acked: 0,
         clock_offset_ms: 0,
         reconciled: true,
         lease_lapsed: false,

@@ -20,12 +20,14 @@ const MAX_EVENT_BYTES: usize = 4 * 1024;
 const MAX_EVENTS: usize = 256;
 
 /// The audit events that a worker may record, each with the field that must name the worker.
-const EVENTS: [(&str, &str); 5] = [
+const EVENTS: [(&str, &str); 7] = [
     ("cert_rotated", "hostname"),
     ("isolation_ruleset_reconciled", "node"),
     ("isolation_unavailable", "node"),
+    ("node_put_back", "hostname"),
     ("oom_killed", "node"),
     ("reboot_finished", "hostname"),
+    ("sandbox_stop", "node"),
 ];
 
 /// Checks everything about a command except the content of its records.

@@ -54,6 +54,8 @@ fn report(syncs_ms: &[u64]) -> NodeReport {
     NodeReport {
         hello: v1::SessionHello::default(),
         last_seen: Duration::ZERO,
+        sequence: 1,
+        acked: 0,
         clock_offset_ms: 0,
         reconciled: true,
         lease_lapsed: false,

@@ -119,6 +119,8 @@ pub trait SessionEvents: Send + Sync + 'static {
     fn connected(&self, _leader: NodeId, _address: &str) {}
     /// Called when the leader reports that this node was promoted or demoted. It must restart in its other role.
     fn role_changed(&self) {}
+    /// Called when the leader reports that this worker is a clone of the machine at `original`.
+    fn cloned(&self, _original: String) {}
 }
 
 /// Maintains this node's session with the leader.
@@ -141,6 +143,7 @@ enum SessionEnd {
     Stopping,
     Removed,
     RoleChanged,
+    Cloned(String),
     /// The session worked, but the leader has changed.
     LeaderChanged,
     /// The peer is not the leader. It may name the leader and its address.
@@ -229,12 +232,14 @@ impl SessionClient {
                 SessionEnd::Removed => {
                     tracing::warn!("this node was removed from the cluster");
                     self.events.removed();
-                    context.shutdown.cancelled().await;
                     break;
                 }
                 SessionEnd::RoleChanged => {
                     self.events.role_changed();
-                    context.shutdown.cancelled().await;
+                    break;
+                }
+                SessionEnd::Cloned(original) => {
+                    self.events.cloned(original);
                     break;
                 }
                 SessionEnd::LeaderChanged => failures = 0,
@@ -255,6 +260,7 @@ impl SessionClient {
             let delay = delays::reconnect_delay(failures, started_at.elapsed(), (self.jitter)());
             let _stopping = tokio::time::timeout(delay, context.shutdown.cancelled()).await;
         }
+        context.shutdown.cancelled().await;
         Ok(())
     }
 
@@ -419,6 +425,9 @@ impl SessionClient {
             }
             Some(Response::Refused(rejection)) if self.is_removal(&rejection) => return Some(SessionEnd::Removed),
             Some(Response::Refused(rejection)) if rejection.has_other_role => return Some(SessionEnd::RoleChanged),
+            Some(Response::Refused(rejection)) if !rejection.original.is_empty() => {
+                return Some(SessionEnd::Cloned(rejection.original));
+            }
             Some(Response::Refused(rejection)) => {
                 tracing::warn!(
                     code = rejection.code,

@@ -75,10 +75,10 @@ pub(super) struct State {
     /// the session counts.
     term: u64,
     /// When this node became the leader in this term, or when it last resumed from a pause, whichever is later.
-    observing_since: Duration,
+    pub(super) observing_since: Duration,
     pub(super) elected_at: Duration,
     last_tick: Option<Duration>,
-    reports: BTreeMap<NodeId, NodeReport>,
+    pub(super) reports: BTreeMap<NodeId, NodeReport>,
     pub(super) leased_at: BTreeMap<NodeId, Duration>,
     pub(super) pending: Vec<PendingHeartbeat>,
     /// The slots (lock records) of exclusive replicas that are being taken from nodes; see [`super::lease_holdback`].
@@ -104,6 +104,10 @@ pub struct NodeReport {
     pub hello: v1::SessionHello,
     /// Time of the last heartbeat showing that the node receives the leader's responses, on the table's clock.
     pub last_seen: Duration,
+    /// The number of the last heartbeat.
+    pub sequence: u64,
+    /// The number of the last heartbeat whose response the node had received by then.
+    pub acked: u64,
     /// How far the node's wall clock is ahead of this node's, in milliseconds.
     pub clock_offset_ms: i64,
     /// Whether the node has stopped all containers that should not run on it.
@@ -236,7 +240,7 @@ impl SessionTable {
             Stage::Begin { node, responses } => {
                 let first = tokio::time::timeout(IDLE_TIMEOUT, messages.next()).await.ok()??;
                 let Some(Request::Hello(hello)) = first.message else { return None };
-                return Some(match self.handle_hello(node, &hello) {
+                return Some(match self.handle_hello(node, &hello).await {
                     Ok(welcome) => (welcome, Stage::Open(Box::new(Session { node, hello, responses }))),
                     Err(rejection) => (rejection, Stage::Ended),
                 });
@@ -257,7 +261,11 @@ impl SessionTable {
         }
     }
 
-    fn handle_hello(&self, node: NodeId, hello: &v1::SessionHello) -> Result<v1::SessionResponse, v1::SessionResponse> {
+    async fn handle_hello(
+        &self,
+        node: NodeId,
+        hello: &v1::SessionHello,
+    ) -> Result<v1::SessionResponse, v1::SessionResponse> {
         let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
         if let Some(rejection) = rejection_for(&self.inner.store.view(), term, node, hello) {
             return Err(response(Response::Refused(rejection)));
@@ -266,6 +274,7 @@ impl SessionTable {
             let message = format!("the leader has reached its limit of {MAX_NODES} connected nodes");
             return Err(response(Response::Refused(reject(ErrorCode::RequestTooLarge, message))));
         }
+        self.check_address(node, hello).await.map_err(|rejection| response(Response::Refused(rejection)))?;
         Ok(response(Response::Welcome(v1::SessionWelcome { term })))
     }
 
@@ -275,7 +284,10 @@ impl SessionTable {
 
     fn heartbeat(&self, session: &Session, heartbeat: &v1::Heartbeat) -> Result<(), v1::SessionResponse> {
         let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
-        if let Some(rejection) = rejection_for(&self.inner.store.view(), term, session.node, &session.hello) {
+        let replaced = || self.incumbent(session.node, &session.hello).map(|incumbent| incumbent.rejection());
+        if let Some(rejection) =
+            rejection_for(&self.inner.store.view(), term, session.node, &session.hello).or_else(replaced)
+        {
             return Err(response(Response::Refused(rejection)));
         }
         let now = self.now();
@@ -304,6 +316,8 @@ impl SessionTable {
         let report = NodeReport {
             hello: session.hello.clone(),
             last_seen,
+            sequence: heartbeat.sequence,
+            acked: heartbeat.acked,
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
             lease_lapsed: heartbeat.lease_lapsed,

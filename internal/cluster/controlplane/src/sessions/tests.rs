@@ -1,3 +1,4 @@
+mod clones;
 mod withheld;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -267,6 +268,8 @@ fn report(clock_offset_ms: i64) -> NodeReport {
     NodeReport {
         hello: hello(),
         last_seen: Duration::ZERO,
+        sequence: 1,
+        acked: 0,
         clock_offset_ms,
         reconciled: true,
         lease_lapsed: false,

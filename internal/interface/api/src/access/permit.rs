@@ -72,9 +72,10 @@ pub(super) fn permit_scope(path: &str, caller: &Caller) -> Result<(), UserError>
 /// Rejects the calls that a worker's control socket does not serve: all but those about the node itself. A worker has
 /// only a part of the cluster state, and the leader would reject its changes anyway.
 pub(super) fn permit_on_worker(path: &str) -> Result<(), UserError> {
-    const SERVED: [&str; 10] = [
+    const SERVED: [&str; 11] = [
         "Cluster/Init",
         "Cluster/NodeJoin",
+        "Cluster/NodeReset",
         "Cluster/Status",
         "Networks/CheckMesh",
         "Node/Diagnose",
