@@ -111,6 +111,9 @@ impl Sandboxes {
                 request_hash,
                 stopped: None,
             };
+            if let Some(replaced) = view.get::<Sandbox>(&key) {
+                records::audit(&mut transaction, view, "sandbox_remove", replaced);
+            }
             records::audit(&mut transaction, view, "sandbox_create", &sandbox);
             records::put(&mut transaction, view, sandbox.clone());
             Ok((transaction, sandbox))

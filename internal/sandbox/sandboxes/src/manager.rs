@@ -28,6 +28,8 @@ use crate::template::Template;
 use crate::{Parts, records};
 use inventory::{ContainerState, Inventory, MAX_CONNECTIONS};
 
+/// The leader limits the audit events in a transaction of a worker. The next pass reports the rest.
+const MAX_REPORTED_EXITS: usize = 200;
 /// The maximum number of concurrent container starts, and of concurrent removals.
 const MAX_CONCURRENT_OPERATIONS: usize = 4;
 /// How long an agent may take to start listening, and the delay between connection attempts. The agent populates the
@@ -344,7 +346,10 @@ impl ContainerManager {
         let inventory = self.inventory();
         let view = self.parts.store.view();
         let mut transaction = Transaction::new(Actor::Runtime);
-        for record in inventory.lost(&view, self.parts.node, self.parts.clock.now_ms()) {
+        for record in
+            inventory.lost(&view, self.parts.node, self.parts.clock.now_ms()).into_iter().take(MAX_REPORTED_EXITS)
+        {
+            records::audit(&mut transaction, &view, "sandbox_stop", record);
             let stopped = Some("its container exited because it ran out of memory or its node went down".to_owned());
             records::put(&mut transaction, &view, Sandbox { stopped, ..record.clone() });
         }

@@ -141,6 +141,13 @@ async fn an_exited_container_is_reported_and_not_restarted() {
     .await;
     rig.wait_for_containers(0).await;
     assert_eq!(*rig.machine.starts.lock().unwrap(), 1);
+    let events = || {
+        Vec::from_iter(rig.store.view().audit().filter(|own| own.payload["sandbox"] == id).map(|own| own.event.clone()))
+    };
+    assert_eq!(events(), ["sandbox_create", "sandbox_stop"]);
+    // Its record is replaced once the owner has no other slot.
+    while rig.create("ann").await.is_ok() {}
+    assert_eq!(events(), ["sandbox_create", "sandbox_stop", "sandbox_remove"]);
 }
 
 #[tokio::test]
