@@ -201,7 +201,8 @@ impl LoopBody for Pass {
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let store = Arc::clone(&self.shared.options.store);
         let mut peers = self.host.peers.borrow().clone();
-        if store.view().count::<ReplicaDesired>() == 0 {
+        // A worker does not see the other replicas. If it stopped probing after an eviction, it would look healthy.
+        if store.view().count::<ReplicaDesired>() == 0 && store.view().worker(self.shared.options.node).is_none() {
             peers.clear();
         }
         let due = self.probes.due(&store.view(), &Vec::from_iter(peers.iter().map(|peer| peer.node)));
@@ -230,6 +231,22 @@ impl LoopBody for Pass {
 mod tests {
     use super::*;
     use crate::testing::{Namespace, TestCluster};
+
+    #[tokio::test]
+    async fn only_a_worker_probes_without_replicas() {
+        let node = crate::loops::testing::TestNode::isolated();
+        let (address, key) = (std::net::Ipv4Addr::new(10, 245, 0, 2), [2; 32]);
+        let peer = Peer { node: NodeId(2), key, endpoint: (address, 1).into(), address, ranges: [].into(), mtu: 1280 };
+        node.host.peers.send_replace(vec![peer]);
+        let mut pass = Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host));
+        for (role, expected) in [(jaco_types::NodeRole::Manager, 0), (jaco_types::NodeRole::Worker, 1)] {
+            let own = node.cluster.view().get::<jaco_types::Node>(&NodeId(1).to_string()).unwrap().clone();
+            node.cluster.put(jaco_types::Node { role, ..own });
+            // A pass during shutdown selects its peers, but sends nothing.
+            pass.run(&crate::loops::testing::stopping()).await.unwrap();
+            assert_eq!(pass.probes.peers.len(), expected);
+        }
+    }
 
     /// Node 1 of four.
     struct Prober {
