@@ -55,6 +55,7 @@ impl<'a> Addresses<'a> {
         public_key: String,
         port: u16,
         host_routes: Vec<Ipv4Net>,
+        always_writes: bool,
     ) -> Result<Option<Transaction>, AddressError> {
         let recorded = self.view.on_node::<MeshPeer>(self.node).next();
         let is_free = |address: &Ipv4Addr| {
@@ -67,7 +68,7 @@ impl<'a> Addresses<'a> {
             .or_else(|| range.hosts().find(is_free))
             .ok_or(AddressError::MeshExhausted(range))?;
         let peer = MeshPeer { address, node: self.node, public_key, port, host_routes };
-        if recorded == Some(&peer) {
+        if recorded == Some(&peer) && !always_writes {
             return Ok(None);
         }
         let mut transaction = Transaction::new(Actor::Runtime);

@@ -42,6 +42,9 @@ pub(crate) struct Host {
     /// Set when the nftables table, or the links and routes, may have been modified. The next pass then reads them from
     /// the kernel.
     pub(crate) check_table: AtomicBool,
+    /// Whether the host has booted, and has not yet rewritten its mesh record. The record's new version tells the other
+    /// nodes that their idle connections are dead, even if they have not noticed the outage.
+    pub(crate) must_announce_boot: AtomicBool,
     pub(crate) check_routes: AtomicBool,
     /// Results of the last pass, for the other control loops.
     pub(crate) names: watch::Sender<Arc<NameTable>>,
@@ -85,6 +88,7 @@ impl Host {
             }),
             passes: SharedPass::default(),
             check_table: AtomicBool::new(true),
+            must_announce_boot: AtomicBool::new(false),
             check_routes: AtomicBool::new(true),
             names: watch::Sender::default(),
             peers: watch::Sender::default(),
@@ -161,6 +165,7 @@ impl Host {
         let firewall = drivers.firewall.insert(firewall);
         if is_first && firewall.is_after_boot() {
             drivers.booted_at = Some(Instant::now());
+            self.must_announce_boot.store(true, Ordering::Relaxed);
         }
         let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < BOOT_RESET_PERIOD);
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();

@@ -35,6 +35,7 @@ pub(crate) struct Redirector {
 struct State {
     /// [`NameTable::suspect_or_lost`] at the last pass.
     suspect_or_lost: BTreeSet<Ipv4Net>,
+    boots: BTreeMap<Ipv4Net, u64>,
     recovered_at: Option<u64>,
     /// The addresses affected by recent recoveries, and the time of the latest recovery.
     recheck: Option<(BTreeSet<Ipv4Net>, Instant)>,
@@ -48,11 +49,14 @@ struct State {
 
 impl State {
     /// Returns the address ranges whose connections may be half-open. These are the ranges of nodes that have
-    /// recovered, which may have rebooted too quickly for their connections to be reset. If this node has recovered,
-    /// all ranges are returned, because the other nodes may have reset their ends.
+    /// recovered or booted, which may have been too quick for their connections to be reset. If this node has
+    /// recovered, all ranges are returned, because the other nodes may have reset their ends.
     fn recovered_ranges(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
         let mut recovered_ranges =
             &std::mem::replace(&mut self.suspect_or_lost, names.suspect_or_lost.clone()) - &names.suspect_or_lost;
+        let boots = std::mem::replace(&mut self.boots, names.boots.clone());
+        let has_booted = |(block, before): &(Ipv4Net, u64)| names.boots.get(block).is_some_and(|now| now != before);
+        recovered_ranges.extend(boots.into_iter().filter(has_booted).map(|(block, _)| block));
         if std::mem::replace(&mut self.recovered_at, names.recovered_at) != names.recovered_at
             && names.recovered_at.is_some()
         {
@@ -228,6 +232,14 @@ mod tests {
             );
         }
         assert_eq!(checks, [0, 1, 0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn a_boot_that_no_ping_has_noticed_is_checked_once() {
+        let (mut state, block) = (State::default(), "10.244.1.0/24".parse().unwrap());
+        let mut checks =
+            |version| state.recovered_ranges(&NameTable { boots: [(block, version)].into(), ..NameTable::default() });
+        assert_eq!([checks(1), checks(2), checks(2)], [[].into(), [block].into(), [].into()]);
     }
 
     #[test]

@@ -87,7 +87,8 @@ impl TestCluster {
 
     pub(crate) fn join_mesh(&self, node: u64, key: [u8; 32], routes: &[&str]) {
         let routes = routes.iter().map(|route| route.parse().unwrap()).collect();
-        let joined = self.plan(node, |addresses| addresses.join_mesh(crate::mesh::key::encode(&key), 51820, routes));
+        let joined =
+            self.plan(node, |addresses| addresses.join_mesh(crate::mesh::key::encode(&key), 51820, routes, false));
         self.0.commit(joined.unwrap().unwrap()).unwrap();
     }
 

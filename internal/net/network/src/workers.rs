@@ -54,7 +54,7 @@ fn plan(view: &View, worker: NodeId, request: &v1::AddressRequest) -> Result<Opt
             let port = u16::try_from(peer.port).ok().filter(|_| is_valid && !is_taken);
             let port = port.ok_or_else(|| denied("use this mesh key or port"))?;
             // Its host routes are not recorded, because they would make the other nodes give up their subnets.
-            Ok(addresses.join_mesh(peer.public_key.clone(), port, Vec::new())?)
+            Ok(addresses.join_mesh(peer.public_key.clone(), port, Vec::new(), true)?)
         }
         Change::Allocate(name) => {
             let network = networks_of(view, node).into_iter().find(|(scope, _)| scope.engine_name() == *name);

@@ -81,8 +81,9 @@ fn pre_mesh_subnet_releases_its_claim_when_it_is_replaced() {
 #[test]
 fn two_nodes_never_get_one_mesh_address_and_a_removed_node_holds_none() {
     let cluster = TestCluster::new(2, "10.244.0.0/24");
-    let join =
-        |node| cluster.plan(node, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap().unwrap();
+    let join = |node| {
+        cluster.plan(node, |addresses| addresses.join_mesh(String::new(), 1, Vec::new(), false)).unwrap().unwrap()
+    };
     assert_eq!([join(1), join(2)].map(|transaction| cluster.0.commit(transaction).is_ok()), [true, false]);
     let only_block = range(&cluster, 1, "a");
     cluster.write(|transaction| transaction.delete::<Node>(NodeId(1).to_string()));
@@ -104,7 +105,10 @@ fn node_keeps_its_mesh_address_and_writes_only_changes() {
     assert_eq!(record.address, Ipv4Addr::new(10, 245, 0, 4), "the first node routes .2 and .3 elsewhere");
     assert_eq!((cluster.view().count::<MeshPeer>(), &record.public_key), (2, &crate::mesh::key::encode(&[3; 32])));
     assert!(
-        cluster.plan(2, |addresses| addresses.join_mesh(record.public_key, record.port, Vec::new())).unwrap().is_none()
+        cluster
+            .plan(2, |addresses| addresses.join_mesh(record.public_key, record.port, Vec::new(), false))
+            .unwrap()
+            .is_none()
     );
 }
 
@@ -115,7 +119,7 @@ fn exhausted_mesh_range_and_pool_errors_suggest_a_fix() {
     cluster.put(ClusterMeta { mesh_cidr: "10.245.0.0/30".parse().unwrap(), ..meta });
     cluster.join_mesh(1, [1; 32], &[]);
     cluster.join_mesh(2, [2; 32], &[]);
-    let error = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap_err();
+    let error = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new(), false)).unwrap_err();
     assert_eq!(
         jaco_types::UserError::from(error).to_string(),
         "subnet_pool_exhausted: no free address left in mesh_cidr 10.245.0.0/30; remove a node"

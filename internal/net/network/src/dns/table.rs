@@ -30,6 +30,8 @@ pub(crate) struct NameTable {
     pub(crate) lost: Vec<Ipv4Net>,
     /// The blocks of the other nodes that are suspect or lost; see [`jaco_types::Reachability`].
     pub(crate) suspect_or_lost: BTreeSet<Ipv4Net>,
+    /// The blocks of the other nodes, each with the version of its node's mesh record, which changes at every boot.
+    pub(crate) boots: BTreeMap<Ipv4Net, u64>,
     /// When this node recovered from being down; `None` if that was long ago.
     pub(crate) recovered_at: Option<u64>,
     /// The IDs of all containers on this node; `None` until Docker has listed them.

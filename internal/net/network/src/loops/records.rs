@@ -2,6 +2,7 @@
 //! warns when the address pool is filling up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use jaco_proto::v1::address_request::{Change, JoinMesh};
 use jaco_state::{Transaction, View, commit};
@@ -51,12 +52,17 @@ impl Pass {
         {
             tracing::warn!("{warning}");
         }
+        let is_after_boot = self.host.must_announce_boot.load(Ordering::Relaxed);
+        let mut is_written = true;
         if let Some(allocator) = self.shared.options.allocator.clone() {
-            self.join_as_worker(&view, &*allocator).await?;
+            self.join_as_worker(&view, &*allocator, is_after_boot).await?;
         } else if cluster.has_mesh()
-            && let Some(transaction) = self.mesh_record(&view, cluster)?
+            && let Some(transaction) = self.mesh_record(&view, cluster, is_after_boot)?
         {
-            commit(&self.shared.options.store, transaction).await.map_err(|error| error.user_error())?;
+            is_written = commit(&self.shared.options.store, transaction).await.map_err(|error| error.user_error())?;
+        }
+        if is_after_boot && is_written {
+            self.host.must_announce_boot.store(false, Ordering::Relaxed);
         }
         let repairs = *self.host.repairs.borrow();
         if repairs > self.audited_repairs {
@@ -76,12 +82,11 @@ impl Pass {
         &mut self,
         view: &View,
         allocator: &(dyn AddressAllocator + 'static),
+        is_after_boot: bool,
     ) -> Result<(), UserError> {
         let (public_key, options) = (self.public_key()?, &self.shared.options);
-        if view
-            .on_node::<MeshPeer>(options.node)
-            .any(|own| (&own.public_key, own.port) == (&public_key, options.mesh_port))
-        {
+        let is_current = |own: &MeshPeer| (&own.public_key, own.port) == (&public_key, options.mesh_port);
+        if !is_after_boot && view.on_node::<MeshPeer>(options.node).any(is_current) {
             return Ok(());
         }
         let change = Change::JoinMesh(JoinMesh { public_key, port: options.mesh_port.into() });
@@ -96,11 +101,17 @@ impl Pass {
         Ok(public_key)
     }
 
-    fn mesh_record(&mut self, view: &View, cluster: &ClusterMeta) -> Result<Option<Transaction>, MeshError> {
+    fn mesh_record(
+        &mut self,
+        view: &View,
+        cluster: &ClusterMeta,
+        is_after_boot: bool,
+    ) -> Result<Option<Transaction>, MeshError> {
         let public_key = self.public_key()?;
         let options = &self.shared.options;
         let routes = self.shared.local.borrow().host_routes.clone();
-        Ok(Addresses::new(view, cluster, options.node, &routes).join_mesh(public_key, options.mesh_port, routes)?)
+        let addresses = Addresses::new(view, cluster, options.node, &routes);
+        Ok(addresses.join_mesh(public_key, options.mesh_port, routes, is_after_boot)?)
     }
 }
 
@@ -132,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn mesh_record_uses_the_key_file_and_is_written_only_on_change() {
+    async fn mesh_record_uses_the_key_file_and_is_written_only_on_change_or_boot() {
         let node = TestNode::isolated();
         let mut pass = pass(&node);
         assert_eq!(failure_of(&mut pass).await, None);
@@ -148,6 +159,10 @@ mod tests {
         let index = node.cluster.view().index();
         assert_eq!(failure_of(&mut pass).await, None);
         assert_eq!(node.cluster.view().index(), index);
+
+        node.host.must_announce_boot.store(true, Ordering::Relaxed);
+        assert_eq!([failure_of(&mut pass).await, failure_of(&mut pass).await], [None, None]);
+        assert_eq!(node.cluster.view().version::<MeshPeer>("10.245.0.1"), Some(index + 1));
 
         let host_routes: Vec<Ipv4Net> = vec!["10.244.7.0/24".parse().unwrap()];
         node.shared.set_local(|local| &mut local.host_routes, host_routes.clone());

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use jaco_types::{
-    AddressBlock, Deployment, DeploymentSpec, NodeStatus, Reachability, ReplicaDesired, ReplicaObserved, ServiceSpec,
+    AddressBlock, Deployment, DeploymentSpec, MeshPeer, NodeStatus, Reachability, ReplicaDesired, ReplicaObserved,
+    ServiceSpec, Stored,
 };
 
 use super::{Input, Zones};
@@ -24,6 +25,10 @@ pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut 
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
     let mut table = NameTable { cluster_ranges: cluster_ranges.to_vec(), containers, ..NameTable::default() };
     table.recovered_at = recent_recovery(input);
+    for peer in view.list::<MeshPeer>().filter(|peer| peer.node != input.node) {
+        let version = view.version::<MeshPeer>(&peer.key()).unwrap_or_default();
+        table.boots.extend(view.on_node::<AddressBlock>(peer.node).map(|block| (block.cidr, version)));
+    }
     // Skip nodes that have not been pinged yet, because they may well be reachable.
     for status in view.list::<NodeStatus>().filter(|status| input.local.pings.contains_key(&status.id)) {
         let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);

@@ -38,6 +38,15 @@ fn a_bridge_lists_the_workers_that_have_a_subnet_of_its_network() {
 }
 
 #[test]
+fn a_rewritten_mesh_record_shows_as_a_boot_of_its_node() {
+    let cluster = shop(service(2, "{}"));
+    let boots = || cluster.world(&LocalState::default()).names.boots;
+    let (before, block) = (boots(), "10.244.1.0/24".parse().unwrap());
+    cluster.put(cluster.view().on_node::<MeshPeer>(NodeId(2)).next().unwrap().clone());
+    assert!(before.len() == 1 && boots()[&block] > before[&block]);
+}
+
+#[test]
 fn kernel_ports_forward_to_local_replicas_skip_used_ports_and_are_limited() {
     let cluster = shop(ServiceSpec { keep_client_address: true, ..service(2, "{}") });
     for host_port in 2000..4000 {
