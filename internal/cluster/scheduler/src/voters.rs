@@ -6,7 +6,7 @@
 //! - a new node starts as a learner. Learners whose log has caught up are promoted in hostname order;
 //! - if there are too many voters, the last by hostname is demoted. A dead voter is demoted before any live one, and
 //!   the leader is never demoted;
-//! - no step leaves the voters without a live majority.
+//! - a live voter leaves only if a majority of the remaining voters is responding.
 
 use jaco_types::{Hostname, NodeId};
 
@@ -22,6 +22,8 @@ pub struct NodeRaftState {
     pub hostname: Hostname,
     /// Whether its heartbeats are arriving, or have been missing for less than `node_down_after`.
     pub live: bool,
+    /// Whether it has responded to the leader within the last seconds.
+    pub is_responding: bool,
     /// Whether it is being removed from the cluster and its replicas have been rescheduled.
     pub leaving: bool,
     /// Its role in the Raft membership.
@@ -81,26 +83,32 @@ pub fn membership_step(
         return Some(MembershipStep::AddLearner(node.id));
     }
     let staying: Vec<&NodeRaftState> = nodes.iter().copied().filter(|node| !node.leaving).collect();
-    removal_step(&nodes, &staying, removed, leader).or_else(|| voter_count_step(&staying, leader))
+    let leaving = nodes.iter().filter(|node| node.leaving).map(|node| (node.id, node.suffrage));
+    let mut outgoing =
+        Vec::from_iter(leaving.chain(removed.iter().copied()).filter(|(_, suffrage)| *suffrage != Suffrage::None));
+    outgoing.sort_unstable();
+    // The number of voters is adjusted last, because that could also demote a voter that the quorum still needs.
+    if outgoing.is_empty() {
+        voter_count_step(&staying, leader)
+    } else {
+        removal_step(&nodes, &staying, outgoing, leader)
+    }
 }
 
 /// Returns the next step for taking removed and leaving nodes out of the membership.
 fn removal_step(
     nodes: &[&NodeRaftState],
     staying: &[&NodeRaftState],
-    removed: &[(NodeId, Suffrage)],
+    removed: Vec<(NodeId, Suffrage)>,
     leader: NodeId,
 ) -> Option<MembershipStep> {
-    let leaving = nodes.iter().filter(|node| node.leaving).map(|node| (node.id, node.suffrage));
-    let mut removed: Vec<(NodeId, Suffrage)> = leaving.chain(removed.iter().copied()).collect();
-    removed.sort_unstable();
     let learner = removed.iter().find(|(_, suffrage)| *suffrage == Suffrage::Learner);
     if let Some((id, _)) = learner {
         return Some(MembershipStep::Remove(*id));
     }
-    let is_live = |id: NodeId| nodes.iter().any(|node| node.id == id && node.live);
-    let outgoing = removed.into_iter().filter(|(_, suffrage)| *suffrage == Suffrage::Voter).map(|(id, _)| id);
-    let mut voters = Vec::from_iter(outgoing);
+    let is_live = |id: NodeId| id == leader || nodes.iter().any(|node| node.id == id && node.live);
+    let is_responding = |id: NodeId| id == leader || nodes.iter().any(|node| node.id == id && node.is_responding);
+    let mut voters = Vec::from_iter(removed.into_iter().map(|(id, _)| id));
     // The leader goes last, because it cannot demote itself.
     voters.sort_by_key(|id| (*id == leader, is_live(*id)));
     let first = *voters.first()?;
@@ -108,7 +116,7 @@ fn removal_step(
     // A live voter must remain, so in a two-node cluster with one voter, the other node is promoted first.
     let Some(successor) = staying_voters().find(|node| node.live) else { return promotion_step(staying) };
     let remaining = Vec::from_iter(staying_voters().map(|node| node.id).chain(voters[1..].iter().copied()));
-    if is_live(first) && 2 * remaining.iter().filter(|id| is_live(**id)).count() <= remaining.len() {
+    if is_live(first) && 2 * remaining.iter().filter(|id| is_responding(**id)).count() <= remaining.len() {
         let dead = staying_voters().rfind(|node| !node.live);
         return promotion_step(staying).or(dead.map(|node| MembershipStep::Demote(node.id)));
     }

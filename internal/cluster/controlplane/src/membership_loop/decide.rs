@@ -49,6 +49,9 @@ pub(super) fn members(
             id: node.id,
             hostname: node.hostname.clone(),
             live: is_live(node),
+            is_responding: raft
+                .and_then(|member| member.since_response)
+                .is_some_and(|elapsed| elapsed < VOTER_RESPONSE_TIMEOUT),
             leaving: node.is_demoting || operation.is_some_and(|operation| has_vacated(view, operation)),
             suffrage: raft.map_or(Suffrage::None, |member| suffrage(member.voter)),
             caught_up: raft.is_some_and(|member| {

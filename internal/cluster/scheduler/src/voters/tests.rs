@@ -9,6 +9,7 @@ fn member(id: u64, suffrage: Suffrage) -> NodeRaftState {
         id: NodeId(id),
         hostname: Hostname::new(format!("n{id:02}")).unwrap(),
         live: true,
+        is_responding: true,
         leaving: false,
         suffrage,
         caught_up: true,
@@ -117,7 +118,9 @@ fn a_node_without_a_record_is_taken_out_of_the_membership() {
 #[test]
 fn a_dead_voter_loses_its_vote_before_a_live_one_leaves() {
     let mut members: Vec<NodeRaftState> = (1..=3).map(|id| member(id, Suffrage::Voter)).collect();
-    (members[1].leaving, members[2].live) = (true, false);
+    (members[1].leaving, members[2].is_responding) = (true, false);
+    assert_eq!(membership_step(&members, &[], NodeId(1)), None, "the third may be dead");
+    members[2].live = false;
     let steps = settle(&mut members, &mut BTreeMap::new(), &mut NodeId(1));
     assert_eq!(steps[..2], [MembershipStep::Demote(NodeId(3)), MembershipStep::Demote(NodeId(2))]);
     assert_eq!(voters(&members), [1]);
@@ -131,7 +134,13 @@ fn has_quorum(members: &[NodeRaftState], removed: &BTreeMap<NodeId, Suffrage>) -
 fn any_member(id: u64) -> impl Strategy<Value = NodeRaftState> {
     let suffrage = prop_oneof![Just(Suffrage::None), Just(Suffrage::Learner), Just(Suffrage::Voter)];
     (suffrage, prop::bool::weighted(0.8), prop::bool::weighted(0.2), prop::bool::weighted(0.7)).prop_map(
-        move |(suffrage, live, leaving, caught_up)| NodeRaftState { live, leaving, caught_up, ..member(id, suffrage) },
+        move |(suffrage, live, leaving, caught_up)| NodeRaftState {
+            live,
+            is_responding: live,
+            leaving,
+            caught_up,
+            ..member(id, suffrage)
+        },
     )
 }
 
@@ -143,7 +152,7 @@ proptest! {
     ) {
         // The leader is a live voter.
         members[0].suffrage = Suffrage::Voter;
-        members[0].live = true;
+        (members[0].live, members[0].is_responding) = (true, true);
         let mut leader = members[0].id;
         let mut removed: BTreeMap<NodeId, Suffrage> = removed.into_iter().map(|(id, s)| (NodeId(id), s)).collect();
         for _ in 0..200 {
