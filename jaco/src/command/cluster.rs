@@ -37,13 +37,7 @@ pub enum Command {
     /// Re-encrypt all secrets with a new data key.
     RotateKey,
     /// Replace the key that decrypts backups; earlier backups still need the old key.
-    RotateRecoveryKey {
-        /// File for the new key; it is generated unless the file exists.
-        file: std::path::PathBuf,
-        /// Stop using a backup repository that is lost; also resets the backup schedules.
-        #[arg(long)]
-        forget_repository: bool,
-    },
+    RotateRecoveryKey(super::backup::repository::RotateArguments),
     /// Replace the cluster CA after a node's disk, or a copy of it, may have leaked.
     RotateCa(super::rotate_ca::Arguments),
 }
@@ -82,8 +76,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Set(arguments) => super::settings::set(arguments, invocation).await,
         Command::Settings => super::settings::show(invocation).await,
         Command::Upgrade(arguments) => Box::pin(super::cluster_upgrade::run(arguments, invocation)).await,
-        Command::RotateRecoveryKey { file, forget_repository } => {
-            super::backup::repository::rotate_recovery_key(file, *forget_repository, invocation).await
+        Command::RotateRecoveryKey(arguments) => {
+            super::backup::repository::rotate_recovery_key(arguments, invocation).await
         }
         Command::RotateKey => super::rotate_key::run(invocation).await,
         Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,

@@ -30,11 +30,20 @@ pub(crate) async fn rotate(
         return Err(InitError::RotationUnsupported.into());
     }
     let (old, id) = (recovery_recipient(&view), RecoveryRecipient::new(key.public()).id());
+    if old.id() == id && request.forget_repository && repository(&view).is_some() {
+        return Err(InitError::ReusedKey(id).into());
+    }
     if old.id() == id {
         return Ok(done(vec![format!("This file already has the cluster's recovery key, {id}.")], Vec::new()));
     }
     if old.previous_ids.contains(&id) {
         return Err(InitError::ReusedKey(id).into());
+    }
+    if request.forget_repository
+        && let Ok(access) = backups.access(&view)
+        && backups.restic(&access, &Command::Open).await.is_ok()
+    {
+        return Err(InitError::RepositoryNotLost.into());
     }
     let has_repository = !request.forget_repository && add_to_repository(backups, &view, &key).await?;
     // restic has taken seconds, in which a node may have joined or the data key may have been rotated.
@@ -44,7 +53,8 @@ pub(crate) async fn rotate(
         }
         let mut transaction = rotate_recovery_key(current, &backups.parts().encryption, &key.public(), actor)?;
         transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, current.version::<BackupSettings>(CLUSTER_KEY));
-        if request.forget_repository && repository(current).is_some() {
+        if let Some((address, ..)) = repository(current).filter(|_| request.forget_repository) {
+            transaction.audit("backup_repository_set", [("repository", ""), ("forgotten", address)]);
             delete_results(&mut transaction, current)?;
             transaction.delete::<BackupSettings>(CLUSTER_KEY);
         }

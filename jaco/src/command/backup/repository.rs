@@ -11,6 +11,7 @@ use jaco_proto::v1::{BackupTaskRequest, InitRepositoryRequest, ListBackupsReques
 use super::credentials::Login;
 use super::events::{follow, report};
 use crate::command::NORMAL_TIMEOUT;
+use crate::confirmation::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::secret::read_file;
@@ -65,12 +66,26 @@ pub(super) async fn prune(invocation: &Invocation<'_>) -> Result<(), Failure> {
     run(Task::Prune(Prune {}), "prune", invocation).await
 }
 
-/// The key is saved before the cluster uses it, so that an interruption cannot lose it.
-pub async fn rotate_recovery_key(
-    file: &Path,
+/// The arguments of `cluster rotate-recovery-key`.
+#[derive(Debug, Args)]
+pub struct RotateArguments {
+    /// File for the new key; it is generated unless the file exists.
+    file: PathBuf,
+    /// Discard the settings, credentials and password of a backup repository that is lost.
+    #[arg(long)]
     forget_repository: bool,
-    invocation: &Invocation<'_>,
-) -> Result<(), Failure> {
+    /// Do not prompt for confirmation.
+    #[arg(long, requires = "forget_repository")]
+    yes: bool,
+}
+
+/// The key is saved before the cluster uses it, so that an interruption cannot lose it.
+pub async fn rotate_recovery_key(arguments: &RotateArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let (file, forget_repository) = (arguments.file.as_path(), arguments.forget_repository);
+    if forget_repository && !arguments.yes {
+        invocation.note("The cluster will forget the repository's password. Only the old key opens it afterward.");
+        confirm("Forget the repository?").await?;
+    }
     let is_new = !file.exists() && file != "-";
     if is_new {
         crate::private_file::write(file, format!("{}\n", jaco_client::secrets::new_recovery_key()?.reveal().as_str()))?;

@@ -68,6 +68,8 @@ pub(crate) enum InitError {
     TooManyPasswords,
     #[error("the recovery key or the repository changed during the rotation; run it again with the same file")]
     ChangedDuringRotation,
+    #[error("the repository is reachable, so nothing was changed; run the command without --forget-repository")]
+    RepositoryNotLost,
     #[error("a directory repository is local to one node; specify the node with --node")]
     NodeNeeded,
     #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
@@ -87,9 +89,10 @@ impl From<InitError> for UserError {
                 coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file")
             }
             InitError::NodeNeeded | InitError::NodeNotNeeded | InitError::OnWorker(_) => coded(ErrorCode::Usage),
-            InitError::ChangedDuringRotation | InitError::BackupRunning | InitError::TooManyPasswords => {
-                coded(ErrorCode::Conflict)
-            }
+            InitError::ChangedDuringRotation
+            | InitError::RepositoryNotLost
+            | InitError::BackupRunning
+            | InitError::TooManyPasswords => coded(ErrorCode::Conflict),
         }
     }
 }

@@ -76,10 +76,12 @@ async fn a_change_during_a_rotation_is_never_reported_as_success_without_the_new
 async fn a_cluster_that_has_lost_its_key_and_its_repository_can_make_backups_again() {
     let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
     raise_level(&rig);
+    let request = RotateRecoveryKey { new_key: new.reveal().to_string(), forget_repository: true };
+    let forget = async || wait_for_result(rig.start(Task::RotateRecoveryKey(request.clone()))).await.1;
+    assert_eq!(forget().await.unwrap_err().code, ErrorCode::Conflict);
     *rig.repository() = Default::default();
     assert_eq!(rotate(&rig, &new).await, Err(ErrorCode::RepositoryUnavailable));
-    let request = RotateRecoveryKey { new_key: new.reveal().to_string(), forget_repository: true };
-    wait_for_result(rig.start(Task::RotateRecoveryKey(request))).await.1.unwrap();
+    forget().await.unwrap();
     assert_eq!((rig.view().count::<BackupSettings>(), rig.view().count::<BackupResult>()), (0, 0));
     rig.init(|request| request.recovery_key = new.reveal().to_string()).await.unwrap();
     wait_for_result(rig.start_backup()).await.1.unwrap();
