@@ -49,7 +49,7 @@ pub use owner::OwnerError;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
 pub use self_check::{
-    MemorySequenceFile, SelfCheck, SelfCheckFinding, SequenceFile, StartupAction, StoredSequence, has_data,
+    MemorySequenceFile, SelfCheck, SelfCheckFinding, SequenceFile, StartupAction, StoredSequence, has_revertible_data,
     record_sequence_number,
 };
 pub use snapshot::{MemorySnapshots, SnapshotOpenError, SnapshotStorage};

@@ -21,7 +21,7 @@ mod transaction;
 pub use file::{MemorySequenceFile, SequenceFile, StoredSequence};
 pub(crate) use gate::Gate;
 pub(crate) use rules::Floor;
-pub use rules::has_data;
+pub use rules::has_revertible_data;
 pub use transaction::record_sequence_number;
 pub(crate) use transaction::update_mark;
 

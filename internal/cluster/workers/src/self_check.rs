@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use jaco_consensus::{
-    Randomness, SelfCheck, SequenceFile, StoredSequence, SystemRandomness, has_data, record_sequence_number,
+    Randomness, SelfCheck, SequenceFile, StoredSequence, SystemRandomness, has_revertible_data, record_sequence_number,
 };
 use jaco_state::{Store, WatchFrom};
 use jaco_types::{Node, NodeId};
@@ -21,6 +21,8 @@ use crate::WorkerStore;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A worker with a new address waits indefinitely, and reports that after this time.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter than the silence after which the leader lets another machine take over.
+const MAX_HEARTBEAT_AGE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A worker's self-check. Cheap to clone.
@@ -37,9 +39,8 @@ impl WorkerSelfCheck {
     /// Creates the check of a worker whose node-to-node port is at `address`. Blocks.
     pub fn open(store: WorkerStore, node: NodeId, address: &str, file: SequenceFile) -> io::Result<Self> {
         let original = file.read()?.original;
-        // A clone that was given the address of its original is meant to replace it.
-        let is_clone = !original.is_empty() && original != address;
-        let result = watch::Sender::new(if is_clone { SelfCheck::Cloned { original } } else { SelfCheck::Pending });
+        let result =
+            watch::Sender::new(if original.is_empty() { SelfCheck::Pending } else { SelfCheck::Cloned { original } });
         let has_moved = store.view().get::<Node>(&node.to_string()).is_some_and(|own| own.cluster_address != address);
         Ok(WorkerSelfCheck { store, node, file, has_moved, result })
     }
@@ -90,9 +91,8 @@ impl WorkerSelfCheck {
                     }
                 }
                 _ if stored.is_restored(&view, self.node) => self.set(SelfCheck::Restored),
-                _ if !stored.original.is_empty() => self.save(&mut stored, |stored| stored.original.clear()).await?,
                 _ if Instant::now() < due_at => next_pass = due_at,
-                _ if !has_data(&view, self.node) => next_pass += interval,
+                _ if !has_revertible_data(&view, self.node) => next_pass += interval,
                 _ => {
                     if self.write_sequence_number(&mut stored, stop).await? {
                         due_at = Instant::now() + interval;
@@ -101,15 +101,16 @@ impl WorkerSelfCheck {
             }
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return Ok(()),
+                // A clone must be recorded on disk even if its result has already stopped the daemon's tasks.
                 _ = results.changed() => {}
+                () = stop.cancelled() => return Ok(()),
                 change = changes.next() => if change.is_none() { return Ok(()) },
                 () = sleep_until(next_pass) => {}
             }
         }
     }
 
-    /// The leader serves a linearizable read only after it has accepted the session, so the node is then no clone.
+    /// The store learns of the leader only from an accepted session, so a linearizable read proves that this is no clone.
     async fn ask_leader(&self, stored: &StoredSequence, started_at: Instant) {
         let view = timeout(QUERY_TIMEOUT, self.store.linearizable_view()).await.ok().and_then(Result::ok);
         if stored.is_restored(&self.store.view(), self.node) {
@@ -124,8 +125,10 @@ impl WorkerSelfCheck {
     /// Writes a new sequence number to disk and then to the cluster state. Returns whether it was committed.
     async fn write_sequence_number(&self, stored: &mut StoredSequence, stop: &CancellationToken) -> io::Result<bool> {
         let Some(Ok(view)) = stop.run_until_cancelled(self.store.linearizable_view()).await else { return Ok(false) };
-        // The next pass first records the restore that this view shows.
-        if stored.is_restored(&view, self.node) != stored.is_put_back {
+        // Without a session, this may be a machine that has been replaced. Its number would make the new one look restored.
+        let has_session = self.store.since_quorum_contact() < MAX_HEARTBEAT_AGE;
+        // If only this view shows a restore, the next pass records that first.
+        if !has_session || stored.is_restored(&view, self.node) != stored.is_put_back {
             return Ok(false);
         }
         self.save(stored, |stored| *stored = stored.next(&view, self.node, || SystemRandomness.next_u64())).await?;

@@ -10,8 +10,8 @@ const EXCLUDED_HINT: &str = "and is excluded from the cluster; run `sudo jaco no
 
 /// Describes a node that cannot reach any other node from its new address. Completes "this node has …".
 pub const UNCONFIRMED_MESSAGE: &str = "a new address, and no other node responds; it may be a clone, so it starts nothing \
-                               until another node responds. If the other nodes are permanently lost, run `sudo jaco \
-                               cluster recover`";
+                               until another node responds, or the leader if this is a worker. If the other managers \
+                               are permanently lost, run `sudo jaco cluster recover` on a manager";
 
 /// Returns the error that a clone of the node at `original` responds with.
 pub fn clone_error(original: &str) -> UserError {

@@ -303,7 +303,7 @@ impl<R: Runtime> SelfCheckLoop<R> {
         };
         let needs_renewal = |(at, old_view): &(Instant, View)| {
             at.elapsed() >= inner.limits.sequence_number_interval
-                && (rules::has_data(view, inner.node_id) || has_changed(old_view))
+                && (rules::has_revertible_data(view, inner.node_id) || has_changed(old_view))
         };
         // In a single-node cluster, the store is reverted together with the disk, so sequence numbers would detect
         // nothing. Such a node writes one only to update the address that is stored with it.

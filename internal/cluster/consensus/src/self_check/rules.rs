@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
-use jaco_types::{Node, NodeId, NodeMark, ReplicaDesired, SequenceNumber, ServiceSpec, VolumeCopy};
+use jaco_types::{Node, NodeId, NodeMark, ReplicaDesired, ReplicatedVolume, SequenceNumber, ServiceSpec, VolumeCopy};
 
 use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckReply, Evidence, MachineInfo, PeerCall};
@@ -42,7 +42,7 @@ pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
 }
 
 /// Returns whether containers store data on the node. That data changes even while the cluster state does not.
-pub fn has_data(view: &View, node: NodeId) -> bool {
+pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
     let keeps_data = |replica: &ReplicaDesired| {
         let service =
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
@@ -50,6 +50,11 @@ pub fn has_data(view: &View, node: NodeId) -> bool {
     };
     view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_superseded())
         || view.on_node::<ReplicaDesired>(node).any(keeps_data)
+}
+
+/// Returns whether a restore would revert application data on the node, including a standby copy of a volume.
+pub fn has_revertible_data(view: &View, node: NodeId) -> bool {
+    has_data(view, node) || view.list::<ReplicatedVolume>().any(|volume| volume.has_role(node))
 }
 
 pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {

@@ -1,4 +1,4 @@
-//! Decides which machine runs as a worker, when a session comes from another address than the previous one.
+//! Decides which machine runs as a worker, when a session comes from another address or daemon than the previous one.
 //!
 //! Managers detect their clones through Raft. For a worker, the heartbeats show whether the original is still running.
 
@@ -39,12 +39,15 @@ impl SessionTable {
     pub(super) fn incumbent(&self, node: NodeId, hello: &v1::SessionHello) -> Option<Incumbent> {
         let (view, state) = (self.inner.store.view(), self.state());
         let recorded = &view.worker(node)?.cluster_address;
-        let (address, last_seen, sequence, acked) = match state.reports.get(&node) {
-            Some(report) => (&report.hello.cluster_address, report.last_seen, report.sequence, report.acked),
-            None => (recorded, Duration::ZERO, 0, 0),
-        };
+        let report = state.reports.get(&node);
+        let address = report.map_or(recorded, |report| &report.hello.cluster_address);
+        // A clone may advertise the original's address. A daemon that has merely restarted has closed its old session.
+        let is_second_daemon = report.is_some_and(|report| report.hello.instance != hello.instance)
+            && state.sessions.get(&node).is_some_and(|count| *count > 1);
+        let (last_seen, sequence, acked) =
+            report.map(|report| (report.last_seen, report.sequence, report.acked)).unwrap_or_default();
         let is_recent = self.now() < last_seen.max(state.observing_since) + TAKEOVER_DELAY;
-        (is_recent && *address != hello.cluster_address).then(|| Incumbent {
+        (is_recent && (*address != hello.cluster_address || is_second_daemon)).then(|| Incumbent {
             address: address.clone(),
             sequence,
             acked,

@@ -56,6 +56,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         pressure_interval_ms: 0,
         architecture: String::new(),
         is_worker: false,
+        instance: 0,
     };
     let heartbeat = v1::Heartbeat {
         sequence: 300,

@@ -135,6 +135,7 @@ pub struct SessionClient {
     jitter: Arc<dyn Fn() -> f64 + Send + Sync>,
     /// On a worker: the managers in its join record, which it contacts until it has an assignment.
     first_managers: Option<Vec<(NodeId, String)>>,
+    instance: u64,
 }
 
 /// Why a session ended.
@@ -173,13 +174,13 @@ impl SessionClient {
         events: Arc<dyn SessionEvents>,
     ) -> Self {
         let jitter: Arc<dyn Fn() -> f64 + Send + Sync> = Arc::new(rand::random::<f64>);
-        SessionClient { store, session_table, clock, dialer, source, events, jitter, first_managers: None }
+        SessionClient { store, session_table, clock, dialer, source, events, jitter, first_managers: None, instance: 0 }
     }
 
     /// Makes this the client of a worker, which finds the leader by asking the managers.
     #[must_use]
     pub fn of_worker(self, first_managers: Vec<(NodeId, String)>) -> Self {
-        SessionClient { first_managers: Some(first_managers), ..self }
+        SessionClient { first_managers: Some(first_managers), instance: rand::random(), ..self }
     }
 
     /// Replaces the random jitter, a factor in `0.0..1.0` that scales delays.
@@ -483,6 +484,7 @@ impl SessionClient {
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),
             is_worker: self.first_managers.is_some(),
+            instance: self.instance,
         }
     }
 }

@@ -84,7 +84,7 @@ pub(super) struct State {
     /// The slots (lock records) of exclusive replicas that are being taken from nodes; see [`super::lease_holdback`].
     pub(super) withheld: Vec<Handover>,
     /// Number of open sessions of each node.
-    sessions: BTreeMap<NodeId, usize>,
+    pub(super) sessions: BTreeMap<NodeId, usize>,
 }
 
 /// A heartbeat that is waiting for a response.

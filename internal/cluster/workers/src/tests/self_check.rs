@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use jaco_consensus::{MemorySequenceFile, SelfCheck, SequenceFile};
 use jaco_testkit::deployment_name;
-use jaco_types::{NodeId, NodeMark, VolumeCopy};
+use jaco_types::{
+    AttachmentId, CopyContent, NodeId, NodeMark, Pair, PairMember, PairState, ReplicatedVolume, VolumeCopy,
+};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +21,7 @@ const NEW_ADDRESS: &str = "192.0.2.9:7001";
 struct Machine {
     worker: Worker,
     check: WorkerSelfCheck,
+    heartbeats: JoinSet<()>,
     _tasks: JoinSet<()>,
 }
 
@@ -30,11 +33,18 @@ impl Machine {
         let check = WorkerSelfCheck::open(worker.store.clone(), node, address.unwrap_or(&recorded), file).unwrap();
         let (running, mut tasks) = (check.clone(), JoinSet::new());
         tasks.spawn(async move { running.run(INTERVAL, &CancellationToken::new()).await.unwrap() });
-        Machine { worker, check, _tasks: tasks }
+        Machine { worker, check, heartbeats: JoinSet::new(), _tasks: tasks }
     }
 
-    async fn connect(self, rig: &Rig) -> Machine {
+    async fn connect(mut self, rig: &Rig) -> Machine {
         self.worker.follow(rig.cluster.leader().unwrap());
+        let store = self.worker.store.clone();
+        self.heartbeats.spawn(async move {
+            loop {
+                store.record_quorum_contact();
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
         sleep(Duration::from_secs(2)).await;
         self
     }
@@ -102,7 +112,7 @@ async fn a_worker_with_a_new_address_starts_nothing_until_the_leader_accepts_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clone_stays_one_until_it_gets_the_address_of_its_original() {
+async fn a_clone_stays_one_after_a_reboot() {
     let (rig, disk) = (Rig::start().await, Arc::default());
     let original = rig.node(WEB).cluster_address;
     let clone = Machine::boot(&rig, WEB, Some(NEW_ADDRESS), &disk);
@@ -110,6 +120,28 @@ async fn a_clone_stays_one_until_it_gets_the_address_of_its_original() {
     settle().await;
     drop(clone);
     assert_eq!(Machine::boot(&rig, WEB, Some(NEW_ADDRESS), &disk).result(), SelfCheck::Cloned { original });
-    assert_eq!(Machine::boot(&rig, WEB, None, &disk).connect(&rig).await.result(), SelfCheck::Passed);
-    assert_eq!(Machine::boot(&rig, WEB, Some(NEW_ADDRESS), &disk).result(), SelfCheck::Pending);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_a_session_writes_no_sequence_number() {
+    let rig = with_data_on_db().await;
+    let mut db = Machine::boot(&rig, DB, None, &Arc::default()).connect(&rig).await;
+    db.heartbeats.abort_all();
+    sleep(2 * INTERVAL).await;
+    assert_eq!(mark(&rig, DB), Some((1, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_standby_loses_its_copy() {
+    let (rig, disk) = (Rig::start().await, Arc::<MemorySequenceFile>::default());
+    let old_disk = Arc::new((*disk).clone());
+    let [primary, standby] = [DB, WEB].map(|node| PairMember { node, content: CopyContent::Intact });
+    let pair = Pair { primary, standby, state: PairState::InSync(AttachmentId(1)) };
+    let volume = ReplicatedVolume::new(0, &VolumeCopy::of_host_path("/srv/db", DB, deployment_name("shop")), 1, pair);
+    rig.write(|all| _ = all.put(volume.clone())).await;
+    drop(Machine::boot(&rig, WEB, None, &disk).connect(&rig).await);
+    assert_eq!(Machine::boot(&rig, WEB, None, &old_disk).connect(&rig).await.result(), SelfCheck::CaughtUp);
+    let pair = rig.view().list::<ReplicatedVolume>().next().unwrap().pair;
+    assert_eq!((pair, mark(&rig, WEB)), (volume.pair.after_restore_of(WEB), Some((2, false))));
+    assert_ne!(pair, volume.pair);
 }

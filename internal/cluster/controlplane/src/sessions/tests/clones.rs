@@ -15,10 +15,16 @@ fn table_with_worker() -> (SessionTable, Arc<ManualClock>) {
     (table, clock)
 }
 
+/// Opens the session of a newly started daemon.
 async fn open_from(table: &SessionTable, address: &str) -> Wire {
-    let mut wire = Wire::open(table);
-    wire.send(Request::Hello(v1::SessionHello { is_worker: true, cluster_address: address.to_owned(), ..hello() }))
-        .await;
+    let (mut wire, cluster_address) = (Wire::open(table), address.to_owned());
+    wire.send(Request::Hello(v1::SessionHello {
+        is_worker: true,
+        cluster_address,
+        instance: rand::random(),
+        ..hello()
+    }))
+    .await;
     wire
 }
 
@@ -39,12 +45,12 @@ async fn outcome(wire: &mut Wire) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_is_a_clone_only_if_the_original_still_receives_responses() {
-    for (acked, expected) in [(1, "conflict"), (2, OLD)] {
+    for (address, acked, expected) in [(NEW, 1, "conflict"), (NEW, 2, OLD), (OLD, 2, OLD)] {
         let (table, _clock) = table_with_worker();
         let mut original = open_from(&table, OLD).await;
         assert_eq!(outcome(&mut original).await, "welcome");
         beat(&mut original, 1, 0).await;
-        let mut other = open_from(&table, NEW).await;
+        let mut other = open_from(&table, address).await;
         assert_eq!(other.received(), None);
         assert_eq!([beat(&mut original, 2, 1).await, beat(&mut original, 3, acked).await], [None, None]);
         assert_eq!(outcome(&mut other).await, expected);
@@ -61,6 +67,16 @@ async fn a_new_leader_waits_for_the_original_before_it_accepts_a_new_address() {
     let mut moved = open_from(&table, NEW).await;
     assert_eq!(outcome(&mut moved).await, "welcome");
     assert_eq!(beat(&mut moved, 1, 0).await, None);
-    assert!(matches!(beat(&mut stalled, 1, 0).await, Some(Response::Refused(_))), "only one machine gets a lease");
+    assert!(matches!(beat(&mut stalled, 1, 0).await, Some(Response::Refused(_))), "only one machine renews the lease");
     assert_eq!(table.reports()[&OTHER].hello.cluster_address, NEW);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_worker_is_accepted_at_once() {
+    let (table, _clock) = table_with_worker();
+    for _ in 0..2 {
+        let mut wire = open_from(&table, OLD).await;
+        assert!(matches!(wire.received(), Some(Response::Welcome(_))));
+        assert_eq!(beat(&mut wire, 1, 0).await, None);
+    }
 }
