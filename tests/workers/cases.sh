@@ -190,18 +190,20 @@ containers_move_into_an_added_address_pool() {
 }
 
 a_worker_is_promoted_and_demoted_under_its_containers() {
-    local before
-    before=$(containers host5)
+    local before host
+    # The database stays with its volume, whereas `web` follows its constraint to the other worker.
+    host=$(replicas db host)
+    before=$(on "$host" docker ps --quiet --filter name=shop-db)
     [ -n "$before" ]
-    jaco node promote host5 >/dev/null
-    soon says bank on host5 jaco status
-    soon prints hello site host5
-    says 'rotate-ca' jaco node demote host5
-    soon on host5 test ! -e /var/lib/jaco/raft/log
+    jaco node promote "$host" >/dev/null
+    soon says bank on "$host" jaco status
+    soon prints hello site "$host"
+    says 'rotate-ca' jaco node demote "$host"
+    soon on "$host" test ! -e /var/lib/jaco/raft/log
     soon are_ready
     soon prints 'manager manager manager worker worker' nodes role
-    refuses worker on host5 jaco status
-    prints "$before" containers host5
+    refuses worker on "$host" jaco status
+    prints "$before" on "$host" docker ps --quiet --filter name=shop-db
     apply --quiet -e ROUND=3 >/dev/null
     soon prints 42 sql 'table orders'
 }

@@ -27,6 +27,8 @@ fn start_from(host: &Host, snapshot: &std::path::Path) -> anyhow::Result<()> {
 
 /// Starts a database on host2, and returns a copy of that host's data directory.
 fn deploy_and_snapshot(first: &Host, original: &Host) -> anyhow::Result<tempfile::TempDir> {
+    // The cases share their hosts, and the volume outlives its cluster.
+    original.docker(&["volume", "rm", "--force", "jaco_shop_data"])?;
     let jaco = "{deployment: shop, services: [{name: db, placement: hosts, hosts: [host2]}], \
                 routes: [{domain: shop.test, service: db, port: 8080, tls: 'off'}]}";
     let compose = "{services: {db: {image: 'jaco.test/web:1', pull_policy: never, tmpfs: [/tmp], volumes: ['data:/data']}}, \

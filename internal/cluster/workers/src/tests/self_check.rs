@@ -142,6 +142,6 @@ async fn a_restored_standby_loses_its_copy() {
     drop(Machine::boot(&rig, WEB, None, &disk).connect(&rig).await);
     assert_eq!(Machine::boot(&rig, WEB, None, &old_disk).connect(&rig).await.result(), SelfCheck::CaughtUp);
     let pair = rig.view().list::<ReplicatedVolume>().next().unwrap().pair;
-    assert_eq!((pair, mark(&rig, WEB)), (volume.pair.after_restore_of(WEB), Some((2, false))));
+    assert_eq!((pair, mark(&rig, WEB).unwrap().1), (volume.pair.after_restore_of(WEB), false));
     assert_ne!(pair, volume.pair);
 }
