@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use jaco_controlplane::{
-    HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, trusted_ca_fingerprints,
+    HostSampler, Lease, MemoryPressure, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter,
+    trusted_ca_fingerprints,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
 use jaco_replication::HangDetector;
@@ -29,6 +30,7 @@ pub(crate) struct NodeReporter {
     config: Config,
     host: HostSampler,
     syncs: SyncMeter,
+    memory_pressure: MemoryPressure,
     hangs: HangDetector,
     credential: Arc<LiveCredential>,
     authorities: Arc<LiveAuthorities>,
@@ -47,6 +49,7 @@ impl NodeReporter {
             config,
             host,
             syncs: SyncMeter::default(),
+            memory_pressure: MemoryPressure::default(),
             hangs: HangDetector::default(),
             credential,
             authorities,
@@ -81,7 +84,8 @@ impl SessionSource for NodeReporter {
         let log = self.node_store.raft().map(|raft| raft.status().log);
         let sync = log.as_ref().map(|log| self.syncs.sample(log)).unwrap_or_default();
         let (disk_full, disk_hung) = (log.is_some_and(|log| log.disk_full), self.hangs.is_disk_hung());
-        NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full, disk_hung }
+        let (reconciled, memory_pressure) = (self.meter.runtime.is_reconciled(), self.memory_pressure.sample());
+        NodeSample { reconciled, cpu, memory, sync, disk_full, disk_hung, memory_pressure }
     }
 
     fn demand(&self) -> Option<jaco_proto::v1::Demand> {

@@ -23,6 +23,9 @@ pub const DISK_STALLED_DETAIL: &str = "disk_stalled";
 pub const DISK_HUNG_DETAIL: &str = "disk_hung";
 /// Node status detail: a disk is almost out of space or inodes.
 pub const DISK_PRESSURE_DETAIL: &str = "disk_pressure";
+/// Node status detail: the node is thrashing. Traffic and new replicas prefer other nodes. Its replicas are not evicted,
+/// because they would take the shortage to the other nodes.
+pub const MEMORY_PRESSURE_DETAIL: &str = "memory_pressure";
 /// Node status detail: Docker's firewall chains are missing.
 pub const ENGINE_FIREWALL_DETAIL: &str = "engine_firewall";
 /// Node status detail: IP forwarding is disabled.
@@ -63,11 +66,13 @@ impl NodeConditions {
 /// Whether each peer responds to this node's pings over the mesh. Empty while no peer is being pinged.
 pub type PingResults = BTreeMap<NodeId, bool>;
 
-/// Whether one node should send traffic to the containers of another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Whether one node should send traffic to the containers of another, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reachability {
     /// No problem is known.
     Reachable,
+    /// The node is under memory pressure. Its containers receive traffic only if no reachable replica is left.
+    Slow,
     /// The containers receive traffic only if no other replica is left. Open connections are kept.
     Suspect,
     /// The containers receive no traffic, and open connections are reset.
@@ -86,6 +91,12 @@ impl NodeStatus {
                 && has_none(&[ISOLATION_DETAIL, ENGINE_FIREWALL_DETAIL, FORWARD_DROPS_DETAIL]),
             is_reachable: has_none(&[MESH_DETAIL, MESH_ISOLATED_DETAIL, PACKET_LOSS_DETAIL, FORWARDING_DETAIL]),
         }
+    }
+
+    /// Whether the node is thrashing, so that its containers respond slowly. It still counts as healthy, because a
+    /// failover to a slow node is better than none.
+    pub fn has_memory_pressure(&self) -> bool {
+        self.details.contains_key(MEMORY_PRESSURE_DETAIL)
     }
 
     /// Whether the leader is rescheduling the node's replicas even though it sends heartbeats.
@@ -127,6 +138,8 @@ impl NodeStatus {
             Reachability::Lost
         } else if self.is_unresponsive() || ping == Some(false) || !self.conditions().can_serve() {
             Reachability::Suspect
+        } else if self.has_memory_pressure() {
+            Reachability::Slow
         } else {
             Reachability::Reachable
         }
@@ -135,7 +148,7 @@ impl NodeStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::Reachability::{Lost, Reachable, Suspect};
+    use super::Reachability::{Lost, Reachable, Slow, Suspect};
     use super::*;
 
     #[test]
@@ -143,6 +156,7 @@ mod tests {
         for (state, details, [unprobed, responsive, unresponsive]) in [
             (NodeState::Ready, &[][..], [Reachable, Reachable, Suspect]),
             (NodeState::Ready, &[DISK_PRESSURE_DETAIL], [Reachable, Reachable, Suspect]),
+            (NodeState::Ready, &[MEMORY_PRESSURE_DETAIL], [Slow, Slow, Suspect]),
             (NodeState::Joining, &[ENGINE_DETAIL], [Suspect, Suspect, Suspect]),
             (NodeState::Ready, &[MESH_ISOLATED_DETAIL], [Suspect, Suspect, Suspect]),
             (NodeState::Ready, &[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], [Suspect, Suspect, Lost]),

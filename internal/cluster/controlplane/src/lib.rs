@@ -80,9 +80,9 @@ pub use scheduler_command::SchedulerCommand;
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
 pub use secrets::{RecordChange, fill_secrets, specs_using_secret};
 pub use sessions::{
-    BootClock, DialError, HEARTBEAT_INTERVAL, HostSampler, Lease, MAX_CLOCK_SKEW, NodeReport, NodeSample,
-    SessionClient, SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable,
-    SessionTableOptions, SyncMeter, not_leader,
+    BootClock, DialError, HEARTBEAT_INTERVAL, HostSampler, Lease, MAX_CLOCK_SKEW, MemoryPressure, NodeReport,
+    NodeSample, SessionClient, SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream,
+    SessionTable, SessionTableOptions, SyncMeter, not_leader,
 };
 pub use signing::{
     NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, ca_certificate_pem, ca_fingerprint, has_names, sign_node,

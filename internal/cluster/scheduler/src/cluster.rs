@@ -67,6 +67,8 @@ pub(crate) struct ClusterNode<'a> {
     is_held_down: bool,
     /// See [`NodeStatus::is_healthy`]. An unhealthy node receives only replicas that cannot be placed anywhere else.
     pub(crate) is_healthy: bool,
+    /// See [`NodeStatus::has_memory_pressure`].
+    pub(crate) has_memory_pressure: bool,
     /// See [`NodeStatus::is_being_evicted`].
     pub(crate) is_evicted: bool,
     /// See [`jaco_types::NodeConditions::can_run`].
@@ -86,7 +88,7 @@ impl ClusterNode<'_> {
     /// Whether rebalancing may target the node. A node that keeps failing is excluded, because its failures are what
     /// keeps its load low.
     pub(crate) fn is_rebalance_target(&self) -> bool {
-        self.is_healthy && self.unstable_until_ms.is_none() && !self.is_held_down
+        self.is_healthy && !self.has_memory_pressure && self.unstable_until_ms.is_none() && !self.is_held_down
     }
 
     /// Whether the node can accept another replica with these resource requirements.
@@ -305,6 +307,7 @@ fn read_node<'a>(
         is_held_down: has_returned_within(u64::try_from(hold_down.as_millis()).unwrap_or(u64::MAX))
             || (has_returned_within(jaco_state::FLAP_WINDOW_MS) && is_flapping(&node.hostname)),
         is_healthy: status.is_none_or(NodeStatus::is_healthy),
+        has_memory_pressure: status.is_some_and(NodeStatus::has_memory_pressure),
         is_evicted: status.is_some_and(NodeStatus::is_being_evicted),
         can_run: status.is_none_or(|status| status.conditions().can_run),
         capacity: match facts.capacity.get(&node.id) {

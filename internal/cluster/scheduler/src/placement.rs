@@ -98,8 +98,10 @@ impl<'a> Placer<'a> {
         };
         // An unhealthy node receives only replicas that cannot be placed anywhere else.
         let is_healthy = |node: NodeId| cluster.get(node).is_some_and(|node| node.is_healthy);
+        let has_memory = |node: NodeId| cluster.get(node).is_some_and(|node| !node.has_memory_pressure);
         let node = self
-            .choose(cluster, index, |node| can_accept(node) && is_healthy(node))
+            .choose(cluster, index, |node| can_accept(node) && is_healthy(node) && has_memory(node))
+            .or_else(|| self.choose(cluster, index, |node| can_accept(node) && is_healthy(node)))
             .or_else(|| self.choose(cluster, index, can_accept))?;
         *self.counts.entry(node).or_insert(0) += 1;
         cluster.add_load(node, reservation);

@@ -144,7 +144,9 @@ impl Planner {
                 // which are all that decisions depend on.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| {
-                        status.map(|status| (status.state, status.conditions(), status.is_evicted()))
+                        status.map(|status| {
+                            (status.state, status.conditions(), status.is_evicted(), status.has_memory_pressure())
+                        })
                     };
                     affects_all |= state(change.before()) != state(change.after());
                 }

@@ -38,6 +38,7 @@ fn should_release(view: &View, status: &NodeStatus) -> bool {
     view.get::<NodeOperation>(&status.id.to_string()).is_some()
         || view.worker(status.id).is_some_and(|worker| !worker.has_ingress)
         || !status.conditions().is_reachable
+        || status.has_memory_pressure()
         || status.details.contains_key(DATA_PLANE_DETAIL)
 }
 

@@ -35,6 +35,7 @@ fn reports(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, NodeReport> {
         syncs: Default::default(),
         disk_full: false,
         disk_hung: false,
+        memory_pressure: false,
         public_addresses: Default::default(),
         authorities: known.iter().map(|known| (*known).to_owned()).collect(),
         demand: None,

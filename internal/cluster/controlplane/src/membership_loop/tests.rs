@@ -64,6 +64,7 @@ fn report(syncs_ms: &[u64]) -> NodeReport {
         syncs: syncs_ms.iter().map(|ms| Duration::from_millis(*ms)).collect::<VecDeque<_>>(),
         disk_full: false,
         disk_hung: false,
+        memory_pressure: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,

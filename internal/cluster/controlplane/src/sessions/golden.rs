@@ -70,6 +70,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         acked: 299,
         disk_full: true,
         disk_hung: false,
+        memory_pressure: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,

@@ -83,6 +83,8 @@ pub struct NodeSample {
     pub disk_full: bool,
     /// Whether the disk of a replicated volume completes no I/O.
     pub disk_hung: bool,
+    /// Whether the node is under memory pressure.
+    pub memory_pressure: bool,
 }
 
 /// Provides the data that a session reports.
@@ -392,6 +394,7 @@ impl SessionClient {
             acked: open.acked,
             disk_full: sample.disk_full,
             disk_hung: sample.disk_hung,
+            memory_pressure: sample.memory_pressure,
             demand: self.source.demand(),
             authorities: self.source.authorities(),
             public_addresses: self.source.public_addresses().into_iter().map(u32::from).collect(),

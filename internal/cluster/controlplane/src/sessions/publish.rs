@@ -2,7 +2,7 @@
 //! Performs no I/O.
 //!
 //! The report contains the node's addresses, names, allowed bind mounts and version, and shows whether its clock is
-//! skewed or its disk is full, stalled or hung.
+//! skewed, its disk is full, stalled or hung, or it is under memory pressure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,8 +12,8 @@ use jaco_proto::v1;
 use jaco_scheduler::Sessions;
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, Amounts, CPUS, ClusterMeta, DISK_HUNG_DETAIL, DISK_STALLED_DETAIL, MAX_ALLOWED_BINDS, MEMORY, Node,
-    NodeStatus, PublicName,
+    Actor, Amounts, CPUS, ClusterMeta, DISK_HUNG_DETAIL, DISK_STALLED_DETAIL, MAX_ALLOWED_BINDS, MEMORY,
+    MEMORY_PRESSURE_DETAIL, Node, NodeStatus, PublicName,
 };
 
 use super::MAX_CLOCK_SKEW;
@@ -29,6 +29,8 @@ const DISK_FULL_MESSAGE: &str = "the data directory's disk has no space left for
 const DISK_STALLED_MESSAGE: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
 const DISK_HUNG_MESSAGE: &str =
     "the disk of a replicated volume has stopped responding; check `dmesg` for disk failures";
+const MEMORY_PRESSURE_MESSAGE: &str =
+    "the node is almost out of memory and its processes stall; `jaco top` shows what uses the memory";
 /// A disk counts as stalled once a write takes this long, and until several consecutive heartbeats report fast writes.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 const RECOVERY_THRESHOLD: Duration = Duration::from_secs(1);
@@ -68,13 +70,15 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     if let Some(known) = view.get::<NodeStatus>(&key) {
         let mut status = known.clone();
         let limit = if known.details.contains_key(DISK_STALLED_DETAIL) { RECOVERY_THRESHOLD } else { STALL_THRESHOLD };
-        let is_stalled = report.syncs.iter().any(|sync| *sync >= limit)
-            && view.cluster().is_some_and(|cluster| cluster.has_conditions());
+        let has_conditions = view.cluster().is_some_and(|cluster| cluster.has_conditions());
+        let is_stalled = has_conditions && report.syncs.iter().any(|sync| *sync >= limit);
+        let has_memory_pressure = has_conditions && report.memory_pressure;
         let changes = [
             (CLOCK_SKEW_CONDITION, clock_skew_change(known, report.clock_offset_ms)),
             (DISK_FULL_CONDITION, ConditionChange::set_if(report.disk_full, DISK_FULL_MESSAGE)),
             (DISK_STALLED_DETAIL, ConditionChange::set_if(is_stalled, DISK_STALLED_MESSAGE)),
             (DISK_HUNG_DETAIL, ConditionChange::set_if(report.disk_hung, DISK_HUNG_MESSAGE)),
+            (MEMORY_PRESSURE_DETAIL, ConditionChange::set_if(has_memory_pressure, MEMORY_PRESSURE_MESSAGE)),
         ];
         for (condition, change) in changes {
             match change {

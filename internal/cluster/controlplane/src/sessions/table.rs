@@ -124,6 +124,8 @@ pub struct NodeReport {
     pub disk_full: bool,
     /// Whether the disk of a replicated volume completed no I/O.
     pub disk_hung: bool,
+    /// Whether the node was under memory pressure.
+    pub memory_pressure: bool,
     /// The node's request and container metrics.
     pub demand: Option<v1::Demand>,
     /// Fingerprints of the CAs that the node trusts, starting with the issuer of its certificate.
@@ -326,6 +328,7 @@ impl SessionTable {
             syncs,
             disk_full: heartbeat.disk_full,
             disk_hung: heartbeat.disk_hung,
+            memory_pressure: heartbeat.memory_pressure,
             demand: heartbeat.demand.clone(),
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
             public_addresses: heartbeat

@@ -278,6 +278,7 @@ fn report(clock_offset_ms: i64) -> NodeReport {
         syncs: VecDeque::new(),
         disk_full: false,
         disk_hung: false,
+        memory_pressure: false,
         public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,
@@ -380,6 +381,20 @@ async fn a_node_starts_no_containers_while_a_write_to_its_disk_hangs() {
         store.view().get::<NodeStatus>(&OTHER.to_string()).unwrap().conditions().can_start
     });
     assert_eq!(can_start, [true, false, false, true]);
+}
+
+#[tokio::test]
+async fn memory_pressure_is_stored_from_level_8_on_and_follows_the_heartbeats() {
+    let (_table, store, _clock) = table();
+    let meta = jaco_testkit::cluster_meta();
+    let stored = [(7, true), (8, true), (8, false)].map(|(feature_level, memory_pressure)| {
+        let cluster = jaco_types::ClusterMeta { feature_level, ..meta.clone() };
+        store.commit(Transaction::new("test").put(cluster).clone()).unwrap();
+        let change = publish(&store.view(), TERM, &node(OTHER), &NodeReport { memory_pressure, ..report(0) });
+        change.into_iter().for_each(|change| drop(store.commit(change).unwrap()));
+        store.view().get::<NodeStatus>(&OTHER.to_string()).unwrap().has_memory_pressure()
+    });
+    assert_eq!(stored, [false, true, false]);
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub fn one_off_node(
     let eligible = cluster.eligible().filter(|node| !excluded.contains_key(&node.id) && is_in_hosts(node.hostname));
     // A worker has the secrets only of the services whose replicas or data it has.
     let mut eligible = Vec::from_iter(eligible.filter(|node| view.worker(node.id).is_none()));
-    eligible.sort_by_key(|node| !node.is_healthy);
+    eligible.sort_by_key(|node| (!node.is_healthy, node.has_memory_pressure));
     let mut nodes = service
         .container
         .volumes()

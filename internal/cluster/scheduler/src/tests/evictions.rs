@@ -154,6 +154,27 @@ fn a_node_with_a_stalled_disk_keeps_its_replicas_but_not_one_that_it_has_not_lea
 }
 
 #[test]
+fn a_node_under_memory_pressure_keeps_its_replicas_but_gets_no_new_one() {
+    let mut fixture = Fixture::running(&THREE, service(3));
+    fixture.report("a", jaco_types::MEMORY_PRESSURE_DETAIL, true);
+    fixture.pass(60);
+    fixture.world.apply(spec("shop", [("web", service(4))]));
+    fixture.world.plan_all();
+    assert_eq!((fixture.host().as_str(), fixture.world.replica("shop-web-3").hostname.as_str()), ("a", "b"));
+}
+
+#[test]
+fn replicas_are_evicted_to_nodes_under_memory_pressure_if_there_are_no_others() {
+    let mut fixture = Fixture::running(&THREE, service(1));
+    for node in ["b", "c"] {
+        fixture.report(node, jaco_types::MEMORY_PRESSURE_DETAIL, true);
+    }
+    fixture.report("a", ENGINE_DETAIL, true);
+    fixture.pass(60);
+    assert_eq!(fixture.host(), "b");
+}
+
+#[test]
 fn the_run_of_a_job_and_a_one_off_avoid_a_node_that_an_eviction_has_emptied() {
     let mut fixture = Fixture::running(&THREE, service(3));
     fixture.report("a", jaco_types::PACKET_LOSS_DETAIL, true);

@@ -93,12 +93,14 @@ fn a_drain_or_a_broken_mesh_starts_a_planned_move_but_only_to_a_healthy_node() {
 }
 
 #[test]
-fn a_node_whose_data_plane_is_not_responding_receives_no_traffic() {
-    let store = cluster(2, &[2, 3]);
-    set_status(&store, 2, |status| _ = status.details.insert(DATA_PLANE_DETAIL.into(), String::new()));
-    assert!(!accepts_traffic(&store.view(), NodeId(2)));
-    assert_eq!(decide(&store, &sessions([0, 0])), (3, Some(2)));
-    assert_eq!(store.view().audit().last().unwrap().payload["reason"], "unhealthy");
+fn a_node_with_a_hung_data_plane_or_under_memory_pressure_receives_no_traffic() {
+    for detail in [DATA_PLANE_DETAIL, jaco_types::MEMORY_PRESSURE_DETAIL] {
+        let store = cluster(2, &[2, 3]);
+        set_status(&store, 2, |status| _ = status.details.insert(detail.into(), String::new()));
+        assert!(!accepts_traffic(&store.view(), NodeId(2)));
+        assert_eq!(decide(&store, &sessions([0, 0])), (3, Some(2)));
+        assert_eq!(store.view().audit().last().unwrap().payload["reason"], "unhealthy");
+    }
 }
 
 #[test]

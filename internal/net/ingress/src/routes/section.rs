@@ -35,8 +35,8 @@ struct Candidate {
     address: IpAddr,
     /// Its node, if it is remote.
     remote: Option<NodeId>,
-    /// Whether its node is [`Reachability::Suspect`].
-    is_suspect: bool,
+    /// The reachability of its node.
+    reachability: Reachability,
     /// Whether it is a new container that has not passed health verification, in which a rollout checks that it becomes
     /// and stays healthy.
     is_unverified: bool,
@@ -81,8 +81,9 @@ impl NodeReachability {
     pub(super) fn read(view: &View, local_node: NodeId, pings: &PingResults) -> Self {
         // A node needs neither the leader nor the mesh to reach its own containers.
         let reachability = |status: &NodeStatus| match status.id == local_node {
-            true if status.conditions().can_run => Reachability::Reachable,
-            true => Reachability::Suspect,
+            true if !status.conditions().can_run => Reachability::Suspect,
+            true if status.has_memory_pressure() => Reachability::Slow,
+            true => Reachability::Reachable,
             false => status.reachability(pings),
         };
         let all = view.list::<NodeStatus>().map(|status| (status.id, reachability(status)));
@@ -203,9 +204,9 @@ fn candidates<'a>(
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
         let remote = (observed.node != local_node).then_some(observed.node);
-        let impairment = impaired.get(&observed.node).copied();
+        let reachability = impaired.get(&observed.node).copied().unwrap_or(Reachability::Reachable);
         let is_outside_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&local_node));
-        if impairment == Some(Reachability::Lost) || is_outside_mesh {
+        if reachability == Reachability::Lost || is_outside_mesh {
             continue;
         }
         // A container in health verification shares the requests with the container that it replaces. Connections that
@@ -222,7 +223,7 @@ fn candidates<'a>(
                 container: container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned),
                 address: first.address,
                 remote,
-                is_suspect: impairment.is_some(),
+                reachability,
                 is_unverified: is_current && observed.trial.is_some(),
                 revision: observed.revision_of(desired, container),
             });
@@ -280,8 +281,8 @@ fn scales_to_zero(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
             .is_none_or(|first| first.state != ReplicaState::Failed)
 }
 
-/// Returns a backend's endpoints. Containers on unreachable nodes are used only if there are no others. They may still
-/// respond, because perhaps only their daemon is down.
+/// Returns a backend's endpoints. Containers on slow or unreachable nodes are used only if there are no better ones.
+/// They may still respond, because perhaps only their daemon is down.
 fn endpoints<'a>(
     view: &View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
@@ -292,9 +293,8 @@ fn endpoints<'a>(
     for destination in [&recipients.destination].into_iter().chain(&recipients.predecessor) {
         found.extend(candidates.get(&destination.key).into_iter().flatten().map(|candidate| (destination, candidate)));
     }
-    if found.iter().any(|(_, candidate)| !candidate.is_suspect) {
-        found.retain(|(_, candidate)| !candidate.is_suspect);
-    }
+    let best = found.iter().map(|(_, candidate)| candidate.reachability).min();
+    found.retain(|(_, candidate)| Some(candidate.reachability) == best);
     let endpoint = |(destination, candidate): (&Destination<'_>, &Candidate)| {
         let (deployment, service) = destination.key;
         let port = *destination.other_ports.get(&candidate.revision).unwrap_or(&destination.port);

@@ -111,6 +111,8 @@ pub(crate) enum Distance {
     Own,
     Local,
     Remote,
+    /// Its node is [`jaco_types::Reachability::Slow`].
+    Slow,
     /// Its node is [`jaco_types::Reachability::Suspect`]. Its containers may still respond, so they are returned if no
     /// others are left.
     Unreachable,
@@ -253,9 +255,8 @@ impl Client {
             .or_else(|| self.search(name, |_| true))?;
         targets.sort_unstable_by_key(|target| (target.distance, target.address));
         targets.dedup_by_key(|target| target.address);
-        if targets.first().is_some_and(|nearest| nearest.distance != Distance::Unreachable) {
-            targets.retain(|target| target.distance != Distance::Unreachable);
-        }
+        let limit = targets.first().map_or(Distance::Remote, |nearest| nearest.distance.max(Distance::Remote));
+        targets.retain(|target| target.distance <= limit);
         Some(targets)
     }
 

@@ -132,6 +132,18 @@ fn replica_is_a_last_resort_on_an_unreachable_node_and_omitted_on_a_down_node() 
 }
 
 #[test]
+fn replica_under_memory_pressure_ranks_between_a_healthy_and_an_unreachable_one() {
+    let cluster = TestCluster::new(3, "10.244.0.0/16");
+    cluster.run(deployment_spec("shop", [("web", service(1, "{}")), ("api", service(3, "{}"))]));
+    let details = [(jaco_types::MEMORY_PRESSURE_DETAIL.to_owned(), String::new())].into();
+    cluster.put(NodeStatus { id: NodeId(1), state: NodeState::Ready, details, short_silences: Default::default() });
+    for (unreachable, expected) in [(3, "shop-api-1"), (2, "shop-api-0")] {
+        cluster.set_state(unreachable, NodeState::Unreachable);
+        assert_eq!(lookup(&cluster, "api", RecordType::A, 0), cluster.address(expected).to_string());
+    }
+}
+
+#[test]
 fn name_resolves_to_started_replicas_while_none_is_healthy() {
     let cluster = TestCluster::new(2, "10.244.0.0/16");
     cluster.run(deployment_spec("shop", [("web", service(1, "{}")), ("db", service(2, "{}"))]));

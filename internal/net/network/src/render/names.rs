@@ -33,7 +33,7 @@ pub(super) fn render(input: &Input<'_>, cluster_ranges: &[Ipv4Net], zones: &mut 
     for status in view.list::<NodeStatus>().filter(|status| input.local.pings.contains_key(&status.id)) {
         let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);
         let reachability = status.reachability(&input.local.pings);
-        if reachability != Reachability::Reachable {
+        if reachability >= Reachability::Suspect {
             table.suspect_or_lost.extend(blocks());
         }
         if view.is_abandoned(status) {

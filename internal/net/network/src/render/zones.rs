@@ -24,14 +24,14 @@ use crate::local::{ipv4, spec_of};
 /// Maximum number of ports in a service's SRV records.
 const MAX_PORTS: usize = 16;
 
-/// The nodes that are suspect or lost.
-type SuspectOrLostNodes = BTreeMap<NodeId, Reachability>;
+/// The nodes that are not fully reachable.
+type ImpairedNodes = BTreeMap<NodeId, Reachability>;
 
 /// One node's zones, with the inputs from which they were built.
 #[derive(Default)]
 pub(crate) struct Zones {
     view: View,
-    suspect_or_lost: SuspectOrLostNodes,
+    impaired: ImpairedNodes,
     by_scope: BTreeMap<NetworkScope, CachedZone>,
 }
 
@@ -61,7 +61,7 @@ impl Zones {
             .collect();
         for spec in specs {
             if new_zones.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
-                add_services(input, &self.suspect_or_lost, spec, &mut new_zones);
+                add_services(input, &self.impaired, spec, &mut new_zones);
             }
         }
         for (scope, (subnets, zone)) in new_zones {
@@ -73,9 +73,9 @@ impl Zones {
 
     fn drop_outdated(&mut self, input: &Input<'_>) {
         let all = input.view.list::<NodeStatus>().map(|status| (status.id, status.reachability(&input.local.pings)));
-        let suspect_or_lost: SuspectOrLostNodes =
+        let impaired: ImpairedNodes =
             all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect();
-        if suspect_or_lost != self.suspect_or_lost {
+        if impaired != self.impaired {
             self.by_scope.clear();
         }
         let changed = input.view.deployments_changed_since(&self.view);
@@ -87,7 +87,7 @@ impl Zones {
             has_same_subnets && !changed.iter().any(is_relevant)
         });
         self.view = input.view.clone();
-        self.suspect_or_lost = suspect_or_lost;
+        self.impaired = impaired;
     }
 }
 
@@ -106,7 +106,7 @@ fn may_join(view: &View, deployment: &DeploymentName, scope: &NetworkScope) -> b
 /// Adds a deployment's services to the zones of the networks that they use.
 fn add_services(
     input: &Input<'_>,
-    suspect_or_lost: &SuspectOrLostNodes,
+    impaired: &ImpairedNodes,
     spec: &DeploymentSpec,
     zones: &mut BTreeMap<&NetworkScope, (&ScopeSubnets<'_>, Zone)>,
 ) {
@@ -123,7 +123,7 @@ fn add_services(
                 deployment: spec.name.as_str().to_ascii_lowercase(),
                 ports: ports(spec, name, service),
                 ipv6_address: network.attachment.ipv6_address,
-                replicas: replicas.iter().map(|desired| replica(input, suspect_or_lost, subnets, desired)).collect(),
+                replicas: replicas.iter().map(|desired| replica(input, impaired, subnets, desired)).collect(),
             };
             let container = &service.container;
             // Docker Compose numbers containers from 1.
@@ -151,7 +151,7 @@ fn networks_in_use(
 
 fn replica(
     input: &Input<'_>,
-    suspect_or_lost: &SuspectOrLostNodes,
+    impaired: &ImpairedNodes,
     subnets: &ScopeSubnets<'_>,
     desired: &ReplicaDesired,
 ) -> Replica {
@@ -161,7 +161,8 @@ fn replica(
             .iter()
             .filter_map(|endpoint| ipv4(endpoint.address))
             .find(|address| subnets.contains(*address))?;
-        let distance = match suspect_or_lost.get(&observed.node) {
+        let distance = match impaired.get(&observed.node) {
+            Some(Reachability::Slow) => Distance::Slow,
             _ if observed.node == input.node => Distance::Local,
             Some(Reachability::Lost) => return None,
             Some(Reachability::Suspect) => Distance::Unreachable,

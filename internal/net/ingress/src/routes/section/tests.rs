@@ -345,3 +345,14 @@ fn ping_result_and_node_state_decide_routing_and_connection_closing() {
     assert_eq!(table(NodeState::Down, true, false), ("c1g1".to_owned(), false), "only its daemon is silent");
     assert_eq!(table(NodeState::Down, false, false), (String::new(), true));
 }
+
+#[test]
+fn a_node_under_memory_pressure_ranks_between_a_healthy_node_and_a_suspect_one() {
+    let slow = |node| status_of(node, NodeState::Ready, &[jaco_types::MEMORY_PRESSURE_DETAIL]);
+    let used = |status: NodeStatus, has_responded| {
+        let mut other = Transaction::new("test");
+        other.put(status_of(3 - status.id.0, NodeState::Ready, &[]));
+        containers(&table_after(other, status, has_responded, true)).join(" ")
+    };
+    assert_eq!([used(slow(2), true), used(slow(1), true), used(slow(1), false)], ["c0g1", "c1g1", "c0g1"]);
+}
