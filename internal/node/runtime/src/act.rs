@@ -30,7 +30,7 @@ use crate::specs::SpecDecryptor;
 use crate::stored_logs::StoredLogs;
 use crate::traffic::Traffic;
 pub(crate) use error::StepError;
-use error::{denied_step, docker_problem, step_error};
+use error::{denied_step, docker_problem, start_error, step_error};
 pub(crate) use job::{Job, Target};
 
 /// Timeout for an entire step, excluding the container's stop grace period. The timeouts of its individual calls add up
@@ -144,7 +144,7 @@ impl StepRunner {
                 Err(error) => tracing::debug!(%container, %error, "cannot inspect the container"),
             }
         }
-        if matches!(result, Err(StepError::Problem(_))) {
+        if matches!(result, Err(StepError::Problem(_) | StepError::Unstartable(_))) {
             count(&self.stats.step_failures);
         }
         let generation = job.target.as_ref().map(|target| target.desired.generation);
@@ -218,7 +218,9 @@ impl StepRunner {
                 let permit = self.files.gates.permit_start(&self.files.store.view(), container, &job.volumes());
                 let _permit =
                     permit.ok_or_else(|| StepError::Denied("a replicated volume is unavailable".to_owned()))?;
-                self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
+                if let Err(error) = self.engine.start(container).await {
+                    return Err(start_error(job, container, &error).await);
+                }
                 count(&self.stats.container_starts);
                 Ok(())
             }

@@ -57,6 +57,35 @@ pub(crate) fn the_engine_is_killed_and_comes_back(node: &mut Node) -> anyhow::Re
     check_engine_restart(node, true)
 }
 
+/// containerd leaves a task's directory behind if it is killed while it creates the task. A process in a
+/// cgroup with the container's ID stands for one that Docker has lost track of.
+pub(crate) fn a_container_that_the_engine_cannot_start_again_is_replaced(node: &mut Node) -> anyhow::Result<()> {
+    node.apply(&Project::new(&web_jaco("stale", 1), &web_compose("one"))?)?;
+    let id = node.inspect("stale-web-0", "{{.Id}}")?;
+    node.host().jacod().stop()?;
+    node.host().docker(&["kill", &id])?;
+    let task = format!("/run/docker/containerd/daemon/io.containerd.runtime.v2.task/moby/{id}");
+    eventually(Duration::from_secs(20), "containerd has removed the task", || {
+        node.host().run(&["mkdir", &task]).and_then(|output| output.ok()).map_err(|error| format!("{error:#}"))
+    })?;
+    let join_cgroup =
+        format!("cd /sys/fs/cgroup; [ ! -d pids ] || cd pids; mkdir {id}; echo $$ >{id}/cgroup.procs; exec sleep 300");
+    let mut leftover = node.host().spawn(&["sh", "-ec", &join_cgroup])?;
+    let has_joined = format!("grep -qs {id} /proc/[0-9]*/cgroup");
+    eventually(Duration::from_secs(20), "the process is in the cgroup", || {
+        node.host().run(&["sh", "-c", &has_joined]).and_then(|output| output.ok()).map_err(|error| format!("{error:#}"))
+    })?;
+    node.start_daemon()?;
+    node.wait_for_replica("stale-web-0", "has a new container", |replica| {
+        replica["state"] == "running" && replica["container_id"].as_str().is_some_and(|new| !id.starts_with(new))
+    })?;
+    ensure!(node.wait_for_status("stale.test", "/cgi-bin/show", 200)?.body.ends_with("one\n"));
+    ensure!(!leftover.is_running(), "the old container's process runs beside the new container");
+    node.host().run(&["rm", "-rf", &task])?.ok()?;
+    node.run(&["delete", "stale", "--wait", "--timeout", "60s"])?;
+    Ok(())
+}
+
 pub(crate) fn the_engine_restarts_without_live_restore(_node: &mut Node) -> anyhow::Result<()> {
     Node::with_lab(extra_lab(1), check_replicas_restart)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use jaco_guard::ControlGroups;
 use jaco_types::{ErrorCode, PERMANENT_DETAIL, ReplicaState, UserError};
 
 use super::job::Job;
@@ -24,6 +25,8 @@ pub(crate) enum StepError {
     Denied(String),
     /// A container whose health a rollout is verifying does not accept connections on this port yet.
     PortClosed(u16),
+    /// The container can never start again and has no processes, so it must be replaced.
+    Unstartable(Problem),
     /// A problem that is reported to users.
     Problem(Problem),
 }
@@ -39,7 +42,9 @@ impl From<UserError> for StepError {
 impl From<StepError> for UserError {
     fn from(error: StepError) -> Self {
         match error {
-            StepError::Problem(problem) => UserError::new(problem.code, problem.message),
+            StepError::Problem(problem) | StepError::Unstartable(problem) => {
+                UserError::new(problem.code, problem.message)
+            }
             StepError::EngineUnavailable(reason) | StepError::Denied(reason) => {
                 UserError::new(ErrorCode::DockerError, reason)
             }
@@ -97,6 +102,17 @@ pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
             StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(error.is_container_invalid()))
         }
     }
+}
+
+/// Classifies the error of a start call. Kills what is left of a container that must be replaced: Docker may have lost
+/// track of a running process, which must not share a volume with the replacement.
+pub(super) async fn start_error(job: &Job, container: &str, error: &EngineError) -> StepError {
+    let id = container.to_owned();
+    let kill_leftovers = || tokio::task::spawn_blocking(move || ControlGroups::kill_with_certainty(&[&id]));
+    if error.is_stale_state(container) && kill_leftovers().await.unwrap_or_default() {
+        return StepError::Unstartable(problem(ErrorCode::DockerError, format!("{error}; replacing the container")));
+    }
+    step_error(job, error)
 }
 
 pub(super) fn network_error(job: &Job, error: NetworkError) -> StepError {

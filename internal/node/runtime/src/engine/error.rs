@@ -116,6 +116,15 @@ impl EngineError {
         self.is_rejection_with(&INVALID_CONTAINER_ERRORS)
     }
 
+    /// Whether a start failed on state that a crash of Docker or containerd left behind under this container ID. Every
+    /// later start of that container would fail in the same way.
+    pub fn is_stale_state(&self, container: &str) -> bool {
+        let of_container =
+            [": already exists", "\": already exists", ": file exists"].map(|end| format!("{container}{end}"));
+        self.is_rejection_with(&of_container.each_ref().map(String::as_str))
+            || self.is_rejection_with(&["container with id exists", "container with given id already exists"])
+    }
+
     fn is_rejection_with(&self, substrings: &[&str]) -> bool {
         match self {
             EngineError::Rejected { message, .. }

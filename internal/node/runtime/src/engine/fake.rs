@@ -72,6 +72,8 @@ pub struct State {
     pub unreadable: Vec<String>,
     /// IDs of containers whose process has exited, but that the engine still reports as running.
     pub exited_unnoticed: Vec<String>,
+    /// The error of every start, by container ID.
+    pub start_errors: BTreeMap<String, String>,
     /// The delay between a start call and the container running.
     pub start_delay: Duration,
     /// The delay between the container running and the start call returning.

@@ -151,8 +151,10 @@ fn matches_spec(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Conta
     let hash: &SpecHash = &wanted.desired.spec_hash;
     // A shared namespace is lost permanently when the container that owns it is removed.
     let has_namespace_peers = container.namespace_peers.iter().all(|peer| world.facts.containers.contains_key(peer));
+    let unstartable = world.memory.get(&wanted.desired.id).and_then(|memory| memory.unstartable.as_ref());
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
+        && (container.is_up() || unstartable != Some(&container.id))
         && !world.facts.retiring.contains(&container.id)
         && matches_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))

@@ -130,6 +130,9 @@ impl EngineContainers for FakeEngine {
                 tokio::time::sleep(start_delay).await;
             }
             let started = self.respond(|state, now| {
+                if let Some(message) = state.start_errors.get(container).cloned() {
+                    return Err(EngineError::Rejected { status: 500, message });
+                }
                 let health = state.health_at_start;
                 let address = state.next_id;
                 let found = state.find(container)?;

@@ -43,6 +43,14 @@ impl ReplicaMemory {
         self.problem = Some(problem);
     }
 
+    /// Records that a [`Step::Start`] failed in a way that only a new container can fix.
+    pub fn start_is_impossible(&mut self, step: &Step, problem: Problem, now: Now) {
+        if let Step::Start { container, .. } = step {
+            self.unstartable = Some(container.clone());
+        }
+        self.step_failed(problem, now);
+    }
+
     /// Whether several steps in a row have failed.
     pub(in crate::plan) fn keeps_failing(&self) -> bool {
         self.failed_steps >= MAX_FAILED_STEPS

@@ -132,6 +132,10 @@ impl Reconciler {
                 memory.image = ImageState::Unknown;
                 memory.step_postponed(now);
             }
+            Err(StepError::Unstartable(problem)) => {
+                tracing::warn!(replica = %outcome.id, message = %problem.message, "the container cannot start again");
+                memory.start_is_impossible(&outcome.step, problem, now);
+            }
             Err(StepError::Problem(problem)) => {
                 if memory.problem.as_ref() != Some(&problem) {
                     tracing::warn!(replica = %outcome.id, code = %problem.code, message = %problem.message, "container operation failed");

@@ -70,6 +70,30 @@ async fn an_anonymous_volume_is_attached_again_after_its_replica_or_its_containe
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_container_with_stale_runtime_state_is_replaced_and_its_volume_is_kept() {
+    let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    let volumes = mounted(&fixture);
+    let ids = || Vec::from_iter(fixture.engine.state().containers.keys().cloned());
+    for (error, is_replaced) in [
+        ("task {id}: already exists", true),
+        ("container \"{id}\": already exists", true),
+        ("mkdir /run/containerd/io.containerd.runtime.v2.task/moby/{id}: file exists: unknown", true),
+        ("OCI runtime create failed: container with id exists: {id}: unknown", true),
+        ("mkdir /var/lib/docker/containers/{id}/mounts: no space left on device", false),
+        ("mkdir /mnt/RAID: file exists", false),
+    ] {
+        let before = ids();
+        fixture.engine.state().start_errors.insert(before[0].clone(), error.replace("{id}", &before[0]));
+        fixture.engine.exit("shop-web-0", 128);
+        sleep(Duration::from_secs(20)).await;
+        fixture.engine.state().start_errors.clear();
+        sleep(Duration::from_secs(70)).await;
+        fixture.running().await;
+        assert_eq!((ids() != before, mounted(&fixture)), (is_replaced, volumes.clone()), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_waits_when_its_anonymous_volume_is_gone() {
     let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     remove_replica(&fixture).await;
