@@ -38,6 +38,7 @@ use jaco_types::{
     ServiceName, ServiceSpec,
 };
 
+pub use self::image_build::image_name;
 use crate::jaco_yaml::JacoFile;
 pub use crate::reading::MAX_PORTS;
 use crate::reading::keys;
@@ -104,7 +105,7 @@ pub fn build(
             if !service_entry.draft.has_image
                 && let Some(deployment) = &jaco.deployment
             {
-                service_entry.draft.container.image = image_build::image_name(deployment, &name);
+                service_entry.draft.container.image = image_name(deployment, &name);
             }
             (name, (service_entry.into_spec(), position))
         })
@@ -258,7 +259,8 @@ impl<'a> Sections<'a> {
     fn note_ignored_name(&self, report: &mut Report<'_>, jaco: &JacoFile) {
         let deployment = jaco.deployment.as_ref().map(jaco_types::DeploymentName::as_str);
         if let Some(name) = &self.name
-            && (deployment.is_none() || name.node.as_str() != deployment)
+            && deployment.is_some()
+            && name.node.as_str() != deployment
         {
             report.note("top.name", name, "`name` has no effect, because jaco.yaml sets the deployment name");
         }

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_manifest::interpolate::Template;
-use jaco_types::{AdditionalContext, BuildSpec, DeploymentSpec, PushedImage, ServiceName};
+use jaco_manifest::model::image_name;
+use jaco_types::{
+    AdditionalContext, BuildSpec, DeploymentName, DeploymentSpec, PushedImage, ServiceName, split_preview_name,
+};
 use parse_dockerfile::{Dockerfile, Flag, Instruction, Stage};
 
 /// An upper bound on the length of an image reference.
@@ -21,14 +24,20 @@ pub(crate) fn base_images(
     dockerfile: &str,
 ) -> BTreeMap<String, ServiceName> {
     let is_same = |a: &str, b: &str| PushedImage::prefix_of(a) == PushedImage::prefix_of(b);
-    let service_image = spec.services.get(service).map_or("", |own| &own.container.image);
+    // The Dockerfiles of a preview are those of the original, so they use the original's default image names.
+    let original = split_preview_name(spec.name.as_str()).and_then(|(name, _)| DeploymentName::new(name).ok());
+    let is_image_of = |name: &ServiceName, image: &str| {
+        let own = spec.services.get(name).map_or("", |service| &service.container.image);
+        let original = original.as_ref().filter(|_| own == image_name(&spec.name, name));
+        is_same(image, own) || original.is_some_and(|original| is_same(image, &image_name(original, name)))
+    };
     let builder_of = |image: &str| {
         // A digest pins specific content, and a reference to the service's own tag means the image in the registry.
-        if image.contains('@') || is_same(image, service_image) {
+        if image.contains('@') || is_image_of(service, image) {
             return None;
         }
         let mut built = spec.services.iter().filter(|(_, other)| other.build.is_some());
-        built.find(|(_, other)| is_same(image, &other.container.image)).map(|(name, _)| name.clone())
+        built.find(|(name, _)| is_image_of(name, image)).map(|(name, _)| name.clone())
     };
     let referenced_images =
         parse_dockerfile::parse(dockerfile).map(|parsed| images(&parsed, build)).unwrap_or_default();

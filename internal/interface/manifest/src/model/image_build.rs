@@ -102,7 +102,7 @@ pub(super) fn read_optional(
 }
 
 /// Returns the default name of a built image, modeled on the name that Docker Compose uses.
-pub(super) fn image_name(deployment: &DeploymentName, service: &ServiceName) -> String {
+pub fn image_name(deployment: &DeploymentName, service: &ServiceName) -> String {
     let name = format!("{deployment}-{service}").to_ascii_lowercase();
     Vec::from_iter(name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())).join("-")
 }

@@ -149,6 +149,16 @@ fn an_additional_context_is_filtered_separately_and_affects_the_digest() {
 }
 
 #[test]
+fn a_preview_finds_the_images_of_other_services_under_the_originals_names() {
+    let script = "echo 'deployment: p--pr-1' >jaco.yaml; \
+        printf 'FROM p-c\\nCOPY --from=p-a /a /\\nCOPY --from=p-b /b /\\n' >Dockerfile; \
+        echo 'services: {a: {build: .}, b: {image: base, build: .}, c: {build: {dockerfile_inline: FROM x}}}' >compose.yml";
+    let all = with_project(script, "", |project| contexts(project, &BuildOptions::default())).unwrap();
+    let found = all["a"].base_image_services.iter().map(|(name, service)| format!("{name}={service}"));
+    assert_eq!(Vec::from_iter(found), ["p-c=c"]);
+}
+
+#[test]
 fn the_images_of_other_services_are_found_wherever_the_target_names_them() {
     for (dockerfile, build, expected) in [
         ("FROM base", "{}", "base=b"),
