@@ -9,7 +9,9 @@ use jaco_types::{ErrorCode, UserError, size_text};
 /// A build error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BuildError {
-    #[error("no eligible build node has architecture {0:?}; builds do not run under emulation")]
+    #[error(
+        "no node can build for architecture {0:?}; builds do not run under emulation, or on nodes labeled `builder=false`"
+    )]
     NoNodeOfArchitecture(String),
     /// Contains the reasons of the first few nodes, each prefixed with the node's name.
     #[error("no node can build: {}", .0.join("; "))]

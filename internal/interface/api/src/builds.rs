@@ -211,7 +211,14 @@ impl Api {
                 Candidate { node, is_leader: leader == Some(node.id), status }
             });
         }
-        choose(&join_all(responses).await, &job.architecture)
+        choose(&join_all(responses).await, &job.architecture).map_err(|mut error| {
+            if let Some(worker) = nodes.iter().find(|node| !node.is_manager()) {
+                let advice = "change the assignment with `jaco node label`";
+                error.message +=
+                    &format!("; only assigned workers, such as {}, build this deployment; {advice}", worker.hostname);
+            }
+            error
+        })
     }
 
     /// Builds on this manager, with all registry credentials.

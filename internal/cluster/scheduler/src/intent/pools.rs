@@ -21,6 +21,8 @@ pub enum PoolError {
     UpgradePending,
     #[error("{0:.40?} is not a private IPv4 network of size /8 to /20, such as 10.248.0.0/14")]
     Invalid(String),
+    #[error("{0} has host bits set; use {network}", network = .0.trunc())]
+    HostBits(Ipv4Net),
     #[error("a cluster can have at most {MAX_EXTRA_POOLS} extra address pools")]
     TooMany,
     #[error("{pool} overlaps {range}, which is {owner}; choose a different range")]
@@ -58,9 +60,9 @@ pub fn extra_pools(view: &View, cluster: &ClusterMeta, list: &str) -> Result<Vec
 fn parse(text: &str) -> Result<Ipv4Net, PoolError> {
     // The nodes report their routes only to private ranges, so no other range is known to be free.
     let is_private = |pool: &Ipv4Net| pool.network().is_private() && pool.broadcast().is_private();
-    let is_valid =
-        |pool: &Ipv4Net| PREFIX_LENGTHS.contains(&pool.prefix_len()) && pool.trunc() == *pool && is_private(pool);
-    text.parse().ok().filter(is_valid).ok_or_else(|| PoolError::Invalid(text.to_owned()))
+    let is_valid = |pool: &Ipv4Net| PREFIX_LENGTHS.contains(&pool.prefix_len()) && is_private(pool);
+    let pool = text.parse().ok().filter(is_valid).ok_or_else(|| PoolError::Invalid(text.to_owned()))?;
+    if pool.trunc() == pool { Ok(pool) } else { Err(PoolError::HostBits(pool)) }
 }
 
 fn unavailable_ranges(view: &View, cluster: &ClusterMeta) -> Vec<(Ipv4Net, String)> {
@@ -105,7 +107,7 @@ mod tests {
             ("10.80.0.0/16,10.245.0.0/16", "mesh_cidr"),
             ("10.80.0.0/16,10.242.0.0/16", "sandboxes"),
             ("10.80.0.0/16,10.9.0.0/16", "overlaps 10.9.1.0/24, which is a network on host a"),
-            ("10.1.0.1/16", "not a private IPv4 network"),
+            ("10.1.0.1/16", "has host bits set; use 10.1.0.0/16"),
             ("10.1.0.0/24", "not a private IPv4 network"),
             ("172.0.0.0/8", "not a private IPv4 network"),
             ("fd00::/16", "not a private IPv4 network"),
