@@ -65,6 +65,12 @@ fn is_config_error(line: &str, patterns: &[&str]) -> bool {
     has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, patterns)
 }
 
+/// Whether another process released its lock after restic had listed it. Older versions retry for about a minute before
+/// they continue.
+pub(super) fn is_missing_lock(line: &str) -> bool {
+    line.contains("Load(<lock/") && has_any(line, &ABSENT)
+}
+
 /// Whether the run can no longer succeed. restic itself would continue with the other files, or retry each one for a
 /// minute.
 pub(super) fn is_fatal(line: &str) -> bool {
@@ -86,9 +92,15 @@ pub(super) fn classify(repository: &str, command: &Command, stderr: &str) -> Use
     if lower.contains("wrong password or no key found") {
         let text = format!(
             "the key cannot decrypt repository {repository}; the repository belongs to another cluster or \
-             application, or its keys were changed"
+             application, or needs another of the cluster's recovery keys"
         );
         error(ErrorCode::ValidationFailed, "wrong_key", text)
+    } else if lower.contains("maximum number of keys reached") {
+        let text = format!(
+            "repository {repository} has more passwords than restic tries; remove those of unneeded recovery keys with \
+             `restic key list` and `restic key remove`"
+        );
+        error(ErrorCode::RepositoryUnavailable, "other", text)
     } else if lower.contains("repository is already locked") {
         let text = format!(
             "repository {repository} is locked ({excerpt}); try again once the lock is released. The lock of a dead \

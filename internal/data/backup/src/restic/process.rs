@@ -160,7 +160,7 @@ impl ResticProcess<'_> {
             self.command,
             Command::Open | Command::Lock | Command::Init | Command::AddKey(_) | Command::Unlock
         );
-        let limit = if is_short { SHORT_COMMAND_TIMEOUT } else { STALL_TIMEOUT };
+        let mut limit = if is_short { SHORT_COMMAND_TIMEOUT } else { STALL_TIMEOUT };
         let mut deadline = Instant::now() + limit;
         let mut transferred = 0;
         let mut output = Vec::new();
@@ -201,6 +201,9 @@ impl ResticProcess<'_> {
                 (Kind::Exited, _) => true,
                 (Kind::Request | Kind::Tunnel | Kind::TunnelEnd, _) => false,
             };
+            if stderr.has_missed_lock && limit < STALL_TIMEOUT {
+                (limit, deadline) = (STALL_TIMEOUT, Instant::now() + STALL_TIMEOUT);
+            }
             if has_failed {
                 return Err(failure::classify(&self.access.name(), self.command, &stderr.text(self.access)));
             }
@@ -224,6 +227,8 @@ struct StderrBuffer {
     tail: Vec<u8>,
     /// The first line that reports an omitted snapshot. Retry messages may push it out of `tail`.
     omission: Option<String>,
+    /// See [`failure::is_missing_lock`].
+    has_missed_lock: bool,
 }
 
 impl StderrBuffer {
@@ -238,6 +243,7 @@ impl StderrBuffer {
         if self.omission.is_none() {
             self.omission = new.lines().find(|line| failure::is_omission(line)).map(str::to_owned);
         }
+        self.has_missed_lock |= new.lines().any(failure::is_missing_lock);
         new.lines().any(failure::is_fatal)
     }
 
@@ -291,6 +297,14 @@ mod tests {
         {
             let (error, took) = failure_of(command, (1..2000).map(counters).collect()).await;
             assert_eq!((error.details["reason"].as_str(), took), ("slow", seconds));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_command_may_outlast_the_retries_for_a_released_lock() {
+        for (cause, timeout) in [("file does not exist", STALL_TIMEOUT.as_secs() + 1), ("connection refused", 45)] {
+            let line = format!("Load(<lock/a9384944d3>, 0, 0) returned error, retrying after 552ms: {cause}\n");
+            assert_eq!(failure_of(Command::Lock, vec![encode(Kind::Stderr, line.as_bytes()); 9]).await.1, timeout);
         }
     }
 
