@@ -112,9 +112,9 @@ a_database_on_a_worker_is_moved_backed_up_and_restored() {
     sql 'drop table orders'
     jaco backup restore shop --yes >/dev/null
     soon prints 42 sql 'table orders'
-    refuses 'this backup needs key' jaco backup verify --recovery-key-file new.key
+    says 'needs the earlier key' jaco backup verify --recovery-key-file new.key
     jaco backup now >/dev/null
-    jaco backup verify --recovery-key-file new.key >/dev/null
+    says 'with the recovery key' jaco backup verify --recovery-key-file new.key
 }
 
 builders() { jaco audit --type build -o json | jq -rs 'flatten | map(.. | .host? // empty) | join(" ")'; }

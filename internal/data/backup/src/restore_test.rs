@@ -33,12 +33,22 @@ pub(crate) async fn run_restore_test(
     backups.restic(&access, &Command::Check).await?;
     catalog.check_complete()?;
     report("cluster state", "test-restoring", 0);
+    // Such a backup is intact, although the current key cannot decrypt it.
+    let predates_key = key.is_some() && crate::recovery_recipient(view).previous_ids.contains(&newest.key_id);
+    let key = key.filter(|_| !predates_key);
     let with_key = if key.is_some() { " with the recovery key" } else { "" };
     restore_cluster_state(backups, &access, &newest.snapshot, key).await?;
     let mut lines = vec![format!(
         "Checked the cluster state backup from {}{with_key}; live data is unchanged.",
         time_text(newest.taken_at_ms)
     )];
+    if predates_key {
+        lines.push(format!(
+            "The recovery key opens the repository, but that backup needs the earlier key {}. To test the new key \
+             fully, run `jaco backup now` and verify again.",
+            newest.key_id
+        ));
+    }
 
     let mut errors = Vec::new();
     let mut not_saved = Vec::new();

@@ -75,7 +75,7 @@ pub struct RotateArguments {
     #[arg(long)]
     forget_repository: bool,
     /// Do not prompt for confirmation.
-    #[arg(long, requires = "forget_repository")]
+    #[arg(long)]
     yes: bool,
 }
 

@@ -64,7 +64,10 @@ pub(crate) enum InitError {
     RotationUnsupported,
     #[error("the cluster has had recovery key {0} before; name a file that does not exist, to generate a new key")]
     ReusedKey(String),
-    #[error("the repository has too many passwords; run `jaco backup init` with a new repository first")]
+    #[error(
+        "the repository has too many passwords; remove those of unneeded recovery keys with `restic key list` and \
+         `restic key remove`, then run the command again with the same file"
+    )]
     TooManyPasswords,
     #[error("the recovery key or the repository changed during the rotation; run it again with the same file")]
     ChangedDuringRotation,

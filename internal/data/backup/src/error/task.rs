@@ -15,7 +15,8 @@ pub(crate) enum TaskError {
     #[error("the leader does not support this task")]
     Unknown,
     #[error(
-        "a backup, restore test or prune is running; try again once `jaco backup status` shows that it has finished"
+        "a backup, restore test, prune or key rotation is running; check `jaco backup status`, and try again once it \
+         has finished"
     )]
     AlreadyRunning,
     #[error("backups are paused; if no other cluster writes to the repository, run `jaco backup resume`")]

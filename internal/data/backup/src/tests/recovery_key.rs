@@ -1,7 +1,7 @@
 //! Tests the rotation of the recovery key with a repository.
 
 use jaco_identity::RecoveryKey;
-use jaco_proto::v1::backup_task_request::{RotateRecoveryKey, Task};
+use jaco_proto::v1::backup_task_request::{Drill, RotateRecoveryKey, Task};
 use jaco_testkit::cluster_meta;
 use jaco_types::{BackupResult, BackupSettings, CLUSTER_KEY, ClusterMeta, ErrorCode};
 
@@ -31,6 +31,17 @@ async fn volumes_of_earlier_backups_are_restored_after_a_rotation_and_no_key_is_
     let saved = rig.saved(DB);
     rig.restore(|request| request.name = "shop".into()).await.1.unwrap();
     assert_eq!(rig.content("b", DB), saved);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_test_with_the_new_key_says_that_the_latest_backup_needs_the_old_one() {
+    let (rig, new) = (backed_up().await, RecoveryKey::generate().unwrap());
+    let old_id = recovery_recipient(&rig.view()).id();
+    raise_level(&rig);
+    rotate(&rig, &new).await.unwrap();
+    let task = Task::Drill(Drill { recovery_key: new.reveal().to_string() });
+    let output = format!("{:?}", wait_for_result(rig.start(task)).await.1.unwrap());
+    assert!(output.contains(&format!("needs the earlier key {old_id}")) && !output.contains("with the recovery key"));
 }
 
 #[tokio::test(start_paused = true)]
