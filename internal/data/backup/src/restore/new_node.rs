@@ -139,8 +139,9 @@ impl PlanInputs<'_> {
                 return advice;
             }
             if targets.pinned_to.is_empty() {
-                return "add a node that can run its services, including their placement constraints, and has no other \
-                        replica's copy".to_owned();
+                let advice = "add a node that can run its services, meets their placement constraints, and has no \
+                              other replica's copy";
+                return advice.to_owned();
             }
             let hosts = Vec::from_iter(targets.pinned_to.iter().cloned()).join(", ");
             format!("its `hosts` are {hosts}. Add a node with one of these names, or apply different `hosts`")
