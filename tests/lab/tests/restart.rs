@@ -30,6 +30,7 @@ pub(crate) const CASES: &[Case<Node>] = cases![
     engine::the_engine_is_killed_and_comes_back,
     engine::a_container_that_the_engine_cannot_start_again_is_replaced,
     engine::the_engine_restarts_without_live_restore,
+    engine::a_container_whose_layer_is_lost_is_replaced,
     engine::the_engine_is_absent_when_the_daemon_starts,
     sockets::an_upgrade_refuses_no_connection,
 ];

@@ -6,6 +6,7 @@ use anyhow::ensure;
 use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
 use super::wait_until_ready;
+use crate::support::hosts::upgrade_engine;
 use crate::support::node::{Node, extra_lab, start_cluster};
 
 /// Waits until the node reports that Docker is not responding.
@@ -110,6 +111,26 @@ fn check_replicas_restart(node: &mut Node) -> anyhow::Result<()> {
     })?;
     node.run(&["delete", "again", "--wait", "--timeout", "60s"])?;
     Ok(())
+}
+
+/// Docker does not sync a new container's layer metadata, so a power failure can lose it.
+pub(crate) fn a_container_whose_layer_is_lost_is_replaced(_node: &mut Node) -> anyhow::Result<()> {
+    Node::with_lab(extra_lab(1), |node: &mut Node| {
+        upgrade_engine(node.host())?;
+        start_cluster(node.host())?;
+        node.apply(&Project::new(&web_jaco("lost", 1), &web_compose("one"))?)?;
+        let id = node.inspect("lost-web-0", "{{.Id}}")?;
+        node.host().jacod().stop()?;
+        node.host().stop_docker()?;
+        node.host().run(&["sh", "-ec", &format!("rm -r /var/lib/docker/image/*/layerdb/mounts/{id}")])?.ok()?;
+        node.start_docker()?;
+        node.start_daemon()?;
+        node.wait_for_replica("lost-web-0", "has a new container", |replica| {
+            replica["state"] == "running" && replica["container_id"].as_str().is_some_and(|new| !id.starts_with(new))
+        })?;
+        ensure!(node.wait_for_status("lost.test", "/cgi-bin/show", 200)?.body.ends_with("one\n"));
+        Ok(())
+    })
 }
 
 pub(crate) fn the_engine_is_absent_when_the_daemon_starts(node: &mut Node) -> anyhow::Result<()> {

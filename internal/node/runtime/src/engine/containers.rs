@@ -162,7 +162,7 @@ pub trait EngineContainers {
     /// Waits for a container to exit, and returns its exit code.
     fn wait<'a>(&'a self, container: &'a str) -> Call<'a, i64>;
     /// Force-removes a container and its anonymous volumes, except `kept_volumes` and those that another container
-    /// uses. Succeeds if the container does not exist.
+    /// uses. Keeps all volumes of a container that Docker cannot inspect. Succeeds if the container does not exist.
     fn remove<'a>(&'a self, container: &'a str, kept_volumes: &'a BTreeSet<String>) -> Call<'a, ()>;
     /// Renames a container.
     fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> Call<'a, ()>;

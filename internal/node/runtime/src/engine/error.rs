@@ -125,6 +125,11 @@ impl EngineError {
             || self.is_rejection_with(&["container with id exists", "container with given id already exists"])
     }
 
+    /// Whether Docker has lost a container's writable layer, as after a power failure. It can then only remove the container.
+    pub fn is_layer_lost(&self) -> bool {
+        self.is_rejection_with(&["rwlayer of container"])
+    }
+
     fn is_rejection_with(&self, substrings: &[&str]) -> bool {
         match self {
             EngineError::Rejected { message, .. }

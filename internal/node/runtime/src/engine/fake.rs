@@ -70,6 +70,8 @@ pub struct State {
     pub ignores_filters: bool,
     /// Names of containers that cannot be inspected.
     pub unreadable: Vec<String>,
+    /// IDs of containers whose writable layer is lost, so that they cannot be inspected.
+    pub lost_layers: Vec<String>,
     /// IDs of containers whose process has exited, but that the engine still reports as running.
     pub exited_unnoticed: Vec<String>,
     /// The error of every start, by container ID.

@@ -108,7 +108,7 @@ impl EngineContainers for DockerEngine {
             };
             // Docker removes either all anonymous volumes or none. To keep some, remove the others individually below.
             let keeps_some = !kept_volumes.is_empty();
-            let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
+            let options = RemoveContainerOptionsBuilder::new().v(found.is_some() && !keeps_some).force(true).build();
             ignore_not_found(
                 self.with_timeout("remove", LONG_TIMEOUT, docker.remove_container(container, Some(options))).await,
             )?;

@@ -249,6 +249,10 @@ impl EngineContainers for FakeEngine {
 
     fn inspect<'a>(&'a self, container: &'a str) -> Call<'a, Option<Container>> {
         let response = self.respond(|state, _| match state.find(container).ok().cloned() {
+            Some(found) if state.lost_layers.contains(&found.id) => {
+                let message = format!("RWLayer of container {} is unexpectedly nil", found.id);
+                Err(EngineError::Rejected { status: 500, message })
+            }
             Some(found) if state.unreadable.contains(&found.name) => {
                 Err(EngineError::Invalid { operation: "inspect".to_owned(), reason: "nonsense".to_owned() })
             }

@@ -276,6 +276,10 @@ async fn list(shared: &Shared, cluster_id: &str) -> Result<Listing, EngineError>
         match result {
             Ok(inspection) => listing.inspections.push(inspection),
             Err(error) if error.is_unreachable() => return Err(error),
+            // It holds its replica's name. Its volumes stay, and the replacement finds them in the cluster state.
+            Err(error) if error.is_layer_lost() && runner.engine.remove(&id, &BTreeSet::new()).await.is_ok() => {
+                tracing::warn!(container = %id, %error, "removed a container whose writable layer is lost");
+            }
             // A container that Docker cannot inspect must not prevent the others from being managed.
             Err(error) => listing.unreadable.push((id, error)),
         }

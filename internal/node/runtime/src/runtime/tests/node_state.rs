@@ -77,6 +77,19 @@ async fn a_failed_inspection_does_not_prevent_other_containers_from_starting() {
     assert!(state.containers.values().any(|container| container.name == "shop-web-0" && container.is_up()));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_container_that_cannot_be_inspected_because_its_layer_is_lost_is_replaced() {
+    let fixture = Fixture::new();
+    fixture.want("image", 1);
+    fixture.running().await;
+    let old = fixture.bench.observed("shop-web-0").unwrap().container_id;
+    fixture.engine.shut_down(true);
+    fixture.engine.state().lost_layers.extend(old.clone());
+    fixture.engine.restart();
+    fixture.until(|seen| seen.state == ReplicaState::Running && seen.container_id != old).await;
+    assert_eq!(fixture.engine.state().containers.len(), 1);
+}
+
 fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Option<NodeState> {
     let store = MemoryStore::new(TokioClock::start());
     let mut transaction = jaco_state::Transaction::new("test");
