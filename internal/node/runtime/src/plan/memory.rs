@@ -135,8 +135,8 @@ pub struct ReplicaMemory {
     pub problem: Option<Problem>,
     /// The number of consecutive failed steps.
     pub failed_steps: u32,
-    /// The ID of a container that Docker can never start again.
-    pub(super) unstartable: Option<String>,
+    /// The IDs of the containers that Docker can never start again.
+    pub(super) unstartable: BTreeSet<String>,
     /// The serving run, and the wall clock time at which it began serving.
     pub running_since: Option<(ContainerRun, u64)>,
     /// The last run that was seen serving.

@@ -72,6 +72,7 @@ impl<'a> World<'a> {
             let memory = self.memory.entry(id.clone()).or_default();
             memory.policy = RestartPolicy::of(wanted);
             memory.sync_generation(wanted.desired);
+            memory.unstartable.retain(|container| self.facts.containers.contains_key(container));
             if let Some(current) = current {
                 // The guard (the watchdog for exclusive containers) may have stopped the container before this loop
                 // does. An exit without permission to run is not a failure.
@@ -151,10 +152,11 @@ fn matches_spec(world: &World<'_>, wanted: &WantedReplica<'_>, container: &Conta
     let hash: &SpecHash = &wanted.desired.spec_hash;
     // A shared namespace is lost permanently when the container that owns it is removed.
     let has_namespace_peers = container.namespace_peers.iter().all(|peer| world.facts.containers.contains_key(peer));
-    let unstartable = world.memory.get(&wanted.desired.id).and_then(|memory| memory.unstartable.as_ref());
+    let is_unstartable =
+        world.memory.get(&wanted.desired.id).is_some_and(|memory| memory.unstartable.contains(&container.id));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
-        && (container.is_up() || unstartable != Some(&container.id))
+        && (container.is_up() || !is_unstartable)
         && !world.facts.retiring.contains(&container.id)
         && matches_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))

@@ -46,7 +46,7 @@ impl ReplicaMemory {
     /// Records that a [`Step::Start`] failed in a way that only a new container can fix.
     pub fn start_is_impossible(&mut self, step: &Step, problem: Problem, now: Now) {
         if let Step::Start { container, .. } = step {
-            self.unstartable = Some(container.clone());
+            self.unstartable.insert(container.clone());
         }
         self.step_failed(problem, now);
     }

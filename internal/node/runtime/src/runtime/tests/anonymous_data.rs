@@ -94,6 +94,30 @@ async fn a_container_with_stale_runtime_state_is_replaced_and_its_volume_is_kept
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replacement_with_stale_runtime_state_is_replaced_too() {
+    let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    let volumes = mounted(&fixture);
+    let break_all = || {
+        let mut state = fixture.engine.state();
+        state.start_errors =
+            state.containers.keys().map(|id| (id.clone(), format!("task {id}: already exists"))).collect();
+        state.start_errors.len()
+    };
+    fixture.engine.state().start_delay = Duration::from_secs(1);
+    break_all();
+    fixture.engine.exit("shop-web-0", 128);
+    let both_are_broken = async {
+        while break_all() < 2 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, both_are_broken).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    fixture.running().await;
+    assert_eq!(mounted(&fixture), volumes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_waits_when_its_anonymous_volume_is_gone() {
     let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
     remove_replica(&fixture).await;
