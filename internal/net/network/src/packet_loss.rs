@@ -34,9 +34,9 @@ pub(crate) struct LinkQuality {
 }
 
 impl LinkQuality {
-    /// Whether another burst is needed even if no ping was lost.
-    pub(crate) fn needs_recheck(&self) -> bool {
-        self.is_lossy || self.contradictions > 0
+    /// Whether the last burst found loss on a link that is not marked as lossy yet.
+    pub(crate) fn needs_confirmation(&self) -> bool {
+        !self.is_lossy && self.contradictions > 0
     }
 
     /// Records the result of [`measure`]. A peer that responded to no attempt is ignored, because its firewall may drop
@@ -96,7 +96,15 @@ mod tests {
             (0..bursts).for_each(|_| link.record(lost));
             assert_eq!(link.is_lossy, is_lossy, "{lost:?}");
         }
-        assert!(!link.needs_recheck());
+    }
+
+    #[test]
+    fn only_newly_found_loss_needs_an_immediate_second_burst() {
+        let mut link = LinkQuality::default();
+        for (lost, needs_confirmation) in [(0, false), (9, true), (0, false), (9, true), (9, false), (0, false)] {
+            link.record(&[lost, lost]);
+            assert_eq!(link.needs_confirmation(), needs_confirmation);
+        }
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Pings the other nodes over the WireGuard mesh to detect unresponsive ones within seconds, as long as the cluster has
 //! replicas.
 //!
-//! A node probes one peer per second, so the cost does not grow with the cluster. After a missed probe, it probes all
-//! peers. A partitioned node thus detects and reports its state immediately, and the other nodes avoid it before they
-//! are due to probe it.
+//! A node probes three peers per second, so the cost does not grow with the cluster. After a missed probe, it probes
+//! all peers. A partitioned node thus detects and reports its state immediately, and the other nodes avoid it before
+//! they are due to probe it.
 //!
 //! Hardened hosts ignore ICMP echo requests, so a probe counts as missed only if the peer also ignores a TCP connection
 //! attempt.
@@ -28,6 +28,8 @@ use crate::replace::replace;
 use crate::shared::Shared;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// With a single ping per pass, 20 % packet loss would go unnoticed for about 3 s.
+const PEERS_PER_PASS: usize = 3;
 /// The interval while there is nothing to probe.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// A node that is down and has not responded for this long is probed only at this interval, because each miss delays
@@ -73,8 +75,9 @@ impl Probes {
         for node in peers {
             self.peers.entry(*node).or_insert(ProbeState { at, has_ever_responded: false, missed_since: Some(at) });
         }
-        let responding = self.peers.iter().filter(|(_, state)| state.missed_since.is_none());
-        let next = responding.min_by_key(|(_, state)| state.at).map(|(node, _)| *node);
+        let mut next = Vec::from_iter(self.peers.iter().filter(|(_, state)| state.missed_since.is_none()));
+        next.sort_by_key(|(_, state)| state.at);
+        next.truncate(PEERS_PER_PASS);
         let is_due = |node: &NodeId| {
             let (Some(state), Some(status)) = (self.peers.get(node), status(view, *node)) else { return true };
             match state.missed_since {
@@ -82,7 +85,7 @@ impl Probes {
                     state.at.elapsed() >= DOWN_INTERVAL
                 }
                 Some(_) => true,
-                None => self.has_new_miss || status.is_unresponsive() || next == Some(*node),
+                None => self.has_new_miss || status.is_unresponsive() || next.iter().any(|(next, _)| *next == node),
             }
         };
         peers.iter().copied().filter(is_due).collect()
@@ -211,9 +214,14 @@ impl LoopBody for Pass {
         // receive no traffic.
         self.publish();
         let probing = async {
-            if self.probe(due).await? || self.link.needs_recheck() {
+            if self.probe(due).await? || self.link.is_lossy {
                 peers.retain(|peer| self.probes.is_responding(peer.node));
-                self.link.record(&packet_loss::measure(peers.iter().map(|peer| peer.address).collect()).await);
+                loop {
+                    self.link.record(&packet_loss::measure(peers.iter().map(|peer| peer.address).collect()).await);
+                    if !self.link.needs_confirmation() {
+                        break;
+                    }
+                }
             }
             Ok(())
         };
@@ -248,17 +256,18 @@ mod tests {
         }
     }
 
-    /// Node 1 of four.
+    /// Node 1 of a cluster.
     struct Prober {
         cluster: TestCluster,
+        peers: Vec<NodeId>,
         probes: Probes,
     }
 
     impl Prober {
-        fn new() -> Prober {
-            let cluster = TestCluster::new(4, "10.244.0.0/16");
-            (2..=4).for_each(|node| cluster.set_state(node, NodeState::Ready));
-            Prober { cluster, probes: Probes::default() }
+        fn new(nodes: u64) -> Prober {
+            let cluster = TestCluster::new(nodes, "10.244.0.0/16");
+            (2..=nodes).for_each(|node| cluster.set_state(node, NodeState::Ready));
+            Prober { cluster, peers: (2..=nodes).map(NodeId).collect(), probes: Probes::default() }
         }
 
         /// Runs one pass per second for `seconds`, and returns the nodes that the last pass probed.
@@ -266,7 +275,7 @@ mod tests {
             let mut due = Vec::new();
             for _ in 0..seconds {
                 tokio::time::advance(INTERVAL).await;
-                due = self.probes.due(&self.cluster.view(), &[2, 3, 4].map(NodeId));
+                due = self.probes.due(&self.cluster.view(), &self.peers);
                 self.probes.record(due.iter().map(|node| (*node, !unresponsive.contains(&node.0))));
             }
             due.iter().map(|node| node.0).collect()
@@ -283,22 +292,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn peers_are_probed_round_robin_until_one_misses_a_ping() {
-        let mut prober = Prober::new();
-        for (unresponsive, state) in
-            [(&[][..], &[2, 3, 4][..]), (&[], &[2]), (&[3], &[3]), (&[3], &[2, 3, 4]), (&[3], &[2, 3])]
-        {
-            assert_eq!(prober.passes(1, unresponsive).await, state);
+        let (mut prober, all) = (Prober::new(7), &[2, 3, 4, 5, 6, 7][..]);
+        for (unresponsive, probed) in [
+            (&[][..], all),
+            (&[], &[2, 3, 4]),
+            (&[], &[5, 6, 7]),
+            (&[3], &[2, 3, 4]),
+            (&[3], all),
+            (&[3], &[2, 3, 4, 5]),
+        ] {
+            assert_eq!(prober.passes(1, unresponsive).await, probed);
         }
-        assert_eq!(prober.pings(), PingResults::from([(NodeId(2), true), (NodeId(3), false), (NodeId(4), true)]));
+        assert_eq!(prober.pings(), PingResults::from_iter(all.iter().map(|node| (NodeId(*node), *node != 3))));
         prober.cluster.set_state(3, NodeState::Down);
-        prober.cluster.set_state(2, NodeState::Unreachable);
-        assert_eq!(prober.passes(1, &[3]).await, [2, 3, 4]);
+        prober.cluster.set_state(5, NodeState::Unreachable);
+        assert_eq!(prober.passes(1, &[3]).await, [2, 3, 5, 6, 7]);
         assert!(!prober.passes(30, &[3]).await.contains(&3), "a node that stays down is probed rarely");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_lost_probe_does_not_reset_connections_to_a_node_with_an_unresponsive_daemon() {
-        let mut prober = Prober::new();
+        let mut prober = Prober::new(4);
         prober.cluster.set_state(2, NodeState::Down);
         for (seconds, unresponsive, responds) in [(1, &[][..], true), (3, &[2], true), (1, &[2], false), (1, &[], true)]
         {
@@ -322,7 +336,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn node_is_isolated_when_most_live_nodes_keep_missing_pings() {
-        let mut prober = Prober::new();
+        let mut prober = Prober::new(4);
         prober.passes(1, &[]).await;
         prober.passes(60, &[2]).await;
         assert!(!prober.is_isolated(), "one of three");
@@ -348,7 +362,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_peer_has_a_grace_period_for_its_first_response() {
-        let mut prober = Prober::new();
+        let mut prober = Prober::new(4);
         prober.passes(9, &[2, 3, 4]).await;
         assert!(prober.pings().values().all(|responds| *responds) && !prober.is_isolated());
         prober.passes(2, &[2, 3, 4]).await;
