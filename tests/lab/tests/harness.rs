@@ -66,6 +66,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     network::loss_drops_some_frames_and_not_all,
     network::delay_holds_frames_back,
     faults::a_killed_host_is_dead_at_once_and_keeps_its_disks,
+    faults::a_boot_waits_for_a_slow_launcher,
     faults::a_frozen_host_suspends_its_processes,
     faults::a_host_can_be_frozen_while_it_spawns_processes,
     daemons::two_engines_run_containers_of_the_same_name,

@@ -9,6 +9,7 @@ use anyhow::Context;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{StartResult, send_result};
+use crate::host::read_start_result;
 use crate::namespace::{call, inside_network, ip, set_net_sysctls};
 use crate::options::DataDisk;
 use crate::process::PidRecord;
@@ -49,9 +50,12 @@ fn boot(dir: &HostDir) -> anyhow::Result<()> {
         .arg("init")
         .arg(dir.path())
         .stdin(Stdio::null())
+        .stdout(Stdio::piped())
         .spawn()
         .context("cannot start the host's init")?;
     write_json(&dir.init(), &PidRecord::of(init.id())?)?;
+    // The init may be ready first, but the host counts as running only once that record exists.
+    send_result(&read_start_result(init.stdout.take().context("no standard output")?)?);
     init.wait()?;
     Ok(())
 }

@@ -53,6 +53,32 @@ pub(crate) fn a_killed_host_is_dead_at_once_and_keeps_its_disks(rig: &mut Rig) -
     Ok(())
 }
 
+/// A host counts as running only once its launcher has recorded the init's PID, so a boot must wait for that. Here the
+/// launcher blocks on a FIFO in place of the record's temporary file, and then fails to rename it.
+pub(crate) fn a_boot_waits_for_a_slow_launcher(rig: &mut Rig) -> anyhow::Result<()> {
+    let host = rig.lab()?.host(2);
+    host.kill()?;
+    let (fifo, moved) = (host.dir().join("init.new"), host.dir().join("init.fifo"));
+    ensure!(std::process::Command::new("mkfifo").arg(&fifo).status()?.success());
+    let log = host.log_dir().join("dockerd.log");
+    std::fs::remove_file(&log)?;
+    let booted = std::thread::scope(|scope| {
+        let boot = scope.spawn(|| host.boot());
+        // The init is ready long before its Docker daemon has logged anything.
+        let started = eventually(Duration::from_secs(20), "Docker has started", || match std::fs::read(&log) {
+            Ok(text) if !text.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        std::fs::rename(&fifo, &moved)?;
+        std::fs::read(&moved)?;
+        started?;
+        boot.join().ok().context("the boot panicked")
+    })?;
+    let error = booted.err().context("the boot returned before the host counted as running")?;
+    ensure!(format!("{error:#}").contains("init.json"), "{error:#}");
+    rig.down()
+}
+
 /// The processes of a frozen host are suspended, and resume after a thaw. A frozen host cannot start processes, but can
 /// be killed.
 pub(crate) fn a_frozen_host_suspends_its_processes(rig: &mut Rig) -> anyhow::Result<()> {
