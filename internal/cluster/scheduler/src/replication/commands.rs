@@ -8,7 +8,7 @@ use jaco_types::{
     ReplicatedVolume, ReplicationPhase, Stored, UserError, VolumeCopy,
 };
 
-use super::group::Group;
+use super::group::{Group, pairs};
 use super::{MIN_VOTERS, alone_on, put, start_over};
 use crate::cluster::Cluster;
 use crate::data::{bound_node, mounts, node_name};
@@ -112,7 +112,8 @@ pub(crate) fn abandon(
     // The group's other volumes may have been restored already.
     let others = group.volumes.iter().filter_map(|other| bound_node(view, other));
     let joined = others.into_iter().find(|node| *node != record.pair.primary.node && is_responsive(view, *node));
-    let Some(node) = joined.or(group.best(view, cluster.nodes().filter(|node| obstacle(node).is_none()))) else {
+    let usable = cluster.nodes().filter(|node| obstacle(node).is_none());
+    let Some(node) = joined.or(group.fewest_copies(&pairs(view), usable)) else {
         let reasons = cluster.nodes().filter_map(|node| obstacle(&node)).collect();
         return Err(ReplicationError::NoNodes { name: record.name(), needed: "a node", reasons });
     };

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Mount, NodeId, Placement, ReplicatedVolume, ServiceName, ServiceSpec, is_data_path};
+use jaco_types::{
+    DeploymentSpec, Mount, NodeId, Pair, Placement, ReplicatedVolume, ReplicationPhase, ServiceName, ServiceSpec,
+    is_data_path,
+};
 
 use crate::admission::{self, Exclusion};
 use crate::cluster::{Cluster, ClusterNode};
@@ -96,12 +99,49 @@ impl<'a> Group<'a> {
         self.obstacle(node).or_else(|| self.volumes.iter().find_map(of_volume))
     }
 
-    /// Returns the least loaded of these nodes, preferring one with capacity for all services.
-    pub(super) fn best<'c>(&self, view: &View, nodes: impl Iterator<Item = &'c ClusterNode<'c>>) -> Option<NodeId> {
-        let need = Reservation::of_all(self.services.values().copied());
-        let copies = |node| view.list::<ReplicatedVolume>().filter(|record| record.has_role(node)).count();
+    /// Returns the total reservation of the services.
+    pub(super) fn reservation(&self) -> Reservation {
+        Reservation::of_all(self.services.values().copied())
+    }
+
+    /// Returns the node that is the primary of the fewest `pairs`.
+    pub(super) fn fewest_primaries<'c>(
+        &self,
+        pairs: &[Pair],
+        nodes: impl Iterator<Item = &'c ClusterNode<'c>>,
+    ) -> Option<NodeId> {
+        self.best(nodes, |node| pairs.iter().filter(|pair| pair.primary.node == node).count())
+    }
+
+    /// Returns the node that is in the fewest `pairs`.
+    pub(super) fn fewest_copies<'c>(
+        &self,
+        pairs: &[Pair],
+        nodes: impl Iterator<Item = &'c ClusterNode<'c>>,
+    ) -> Option<NodeId> {
+        self.best(nodes, |node| pairs.iter().filter(|pair| is_in_pair(node, pair)).count())
+    }
+
+    /// Prefers a node with capacity for all services, then one with few copies, and then one with few replicas.
+    fn best<'c>(
+        &self,
+        nodes: impl Iterator<Item = &'c ClusterNode<'c>>,
+        copies: impl Fn(NodeId) -> usize,
+    ) -> Option<NodeId> {
+        let need = self.reservation();
         nodes.min_by_key(|node| (!node.can_accept(&need), copies(node.id), node.load.replicas)).map(|node| node.id)
     }
+}
+
+/// Returns the nodes of every replicated volume.
+pub(super) fn pairs(view: &View) -> Vec<Pair> {
+    let records = view.list::<ReplicatedVolume>().filter(|record| record.phase != ReplicationPhase::Removed);
+    records.map(|record| record.pair).collect()
+}
+
+/// Whether the node is the pair's primary or standby.
+pub(super) fn is_in_pair(node: NodeId, pair: &Pair) -> bool {
+    pair.primary.node == node || pair.standby.node == node
 }
 
 /// Returns the name of the volume if a node has a diverged or plain copy of it.

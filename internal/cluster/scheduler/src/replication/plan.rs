@@ -8,7 +8,7 @@ use jaco_types::{
     ReplicaDesired, ReplicaRole, ReplicatedVolume, ReplicationPhase, Stored, VolumeCopy,
 };
 
-use super::group::Group;
+use super::group::{Group, pairs};
 use super::{put, start_over};
 use crate::cluster::{Cluster, ClusterNode};
 use crate::data::{diverged, node_name, plain_node};
@@ -161,7 +161,8 @@ impl GroupPlanner<'_> {
         let mut kept = members.filter(|node| *node != primary).filter_map(|node| self.cluster.get(node));
         let new = self.cluster.nodes().filter(|node| node.id != primary && self.can_receive(node.id));
         let new = new.filter(|node| self.records.iter().all(|record| record.candidates.contains(&node.id)));
-        kept.find(|node| self.keeps_copies(node)).map(|node| node.id).or_else(|| self.group.best(self.pass.view, new))
+        let kept = kept.find(|node| self.keeps_copies(node)).map(|node| node.id);
+        kept.or_else(|| self.group.fewest_copies(&pairs(self.pass.view), new))
     }
 
     /// A drained or rebooting node stays the standby, because it is expected back.

@@ -8,7 +8,7 @@ use jaco_types::{
     Replication, ReplicationPhase, Reschedule, ServiceSpec, UserError, VolumeCopy, VolumeName, is_data_path, size_text,
 };
 
-use super::group::{Group, placement};
+use super::group::{Group, is_in_pair, pairs, placement};
 use super::{MIN_VOTERS, create, put};
 use crate::cluster::{Cluster, ClusterNode};
 use crate::data::{node_name, plain_nodes};
@@ -87,7 +87,7 @@ pub(crate) fn record_apply(
             return Err(ReplicationError::Foreign { volume: volume.clone(), owner: owner.clone() }.into());
         }
     }
-    let mut editor = Editor { transaction, view, spec, support: support.clone() };
+    let mut editor = Editor { transaction, view, spec, support: support.clone(), pairs: pairs(view) };
     for (key, wanted) in entries(spec) {
         if let Some(record) = view.replicated(&spec.engine_volume(key)) {
             editor.update(record, wanted)?;
@@ -98,7 +98,7 @@ pub(crate) fn record_apply(
     if pending.is_empty() {
         return Ok(());
     }
-    let cluster = Cluster::with_load(view);
+    let mut cluster = Cluster::with_load(view);
     while let Some(key) = pending.pop() {
         let group = Group::new(view, &cluster, Some(spec), &spec.engine_volume(key));
         pending.retain(|other| !group.volumes.contains(&spec.engine_volume(other)));
@@ -108,7 +108,7 @@ pub(crate) fn record_apply(
                 return Err(ReplicationError::CannotFailOver { service: (*service).clone(), name, obstacle }.into());
             }
         }
-        editor.add_new(&cluster, &group, name)?;
+        editor.add_new(&mut cluster, &group, name)?;
     }
     Ok(())
 }
@@ -147,6 +147,8 @@ struct Editor<'a> {
     spec: &'a DeploymentSpec,
     /// Reduced by what this apply has already taken.
     support: Support,
+    /// The nodes of all replicated volumes, including those that this apply has already added.
+    pairs: Vec<Pair>,
 }
 
 impl Editor<'_> {
@@ -185,7 +187,7 @@ impl Editor<'_> {
     }
 
     /// Creates the records of the group's volumes that have none, all on the same two nodes.
-    fn add_new(&mut self, cluster: &Cluster<'_>, group: &Group<'_>, name: String) -> Result<(), ReplicationError> {
+    fn add_new(&mut self, cluster: &mut Cluster<'_>, group: &Group<'_>, name: String) -> Result<(), ReplicationError> {
         let Editor { view, spec, .. } = *self;
         let is_new = |volume: String| group.volumes.contains(&volume) && view.replicated(&volume).is_none();
         let new = Vec::from_iter(entries(spec).filter(|(key, own)| own.copies > 1 && is_new(spec.engine_volume(key))));
@@ -214,7 +216,12 @@ impl Editor<'_> {
                     self.transaction.check_unchanged::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key));
                 }
             }
+            self.pairs.push(record.pair);
             create(self.transaction, view, record)?;
+        }
+        // Existing replicas are part of the load already.
+        if !view.replicas_of(&spec.name).any(|replica| group.services.contains_key(&replica.service)) {
+            cluster.add_load(primary, &group.reservation());
         }
         self.support.reserve([primary, standby], bytes);
         Ok(())
@@ -245,11 +252,9 @@ impl Editor<'_> {
             self.support.obstacle(view, node.id, bytes).or_else(|| group.copy_obstacle(view, node))
         };
         let usable = |except| cluster.nodes().filter(move |node| Some(node.id) != except && obstacle(node).is_none());
-        let primary = required.or_else(|| group.best(view, usable(None)));
-        let is_in_pair = |node: &&ClusterNode<'_>| {
-            existing.is_some_and(|pair| [pair.primary.node, pair.standby.node].contains(&node.id))
-        };
-        let standby = group.best(view, usable(primary).filter(is_in_pair)).or(group.best(view, usable(primary)));
+        let primary = required.or_else(|| group.fewest_primaries(&self.pairs, usable(None)));
+        let in_pair = usable(primary).filter(|node| existing.is_some_and(|pair| is_in_pair(node.id, &pair)));
+        let standby = group.fewest_copies(&self.pairs, in_pair).or(group.fewest_copies(&self.pairs, usable(primary)));
         primary.zip(standby).map(Into::into).ok_or_else(|| {
             let reasons = cluster.nodes().filter(|node| Some(node.id) != required).filter_map(obstacle).collect();
             ReplicationError::NoNodes { name, needed: "two nodes", reasons }

@@ -83,6 +83,37 @@ fn request_operation(world: &World, name: &str, kind: NodeOperationKind) -> Resu
     Ok(())
 }
 
+/// Returns a spec in which each of these services has a replicated volume of its own.
+fn separate<const N: usize>(mut services: [(&str, ServiceSpec); N]) -> DeploymentSpec {
+    let names = services.each_ref().map(|(name, _)| *name);
+    for (name, service) in &mut services {
+        let (source, target) = (VolumeName::new(*name).unwrap(), "/data".to_owned());
+        service.container.mounts.push(Mount::Volume { source, target, read_only: false, nocopy: false, subpath: None });
+    }
+    let volumes = names.map(|name| (VolumeName::new(name).unwrap(), VolumeSpec::default())).into();
+    replicating(DeploymentSpec { volumes, ..spec("shop", services) }, &names, 2, GIB)
+}
+
+#[test]
+fn the_primaries_and_standbys_of_one_apply_are_spread() {
+    let world = World::current(&NODES);
+    apply(&world, separate(["db", "queue", "search"].map(|name| (name, service(1))))).unwrap();
+    assert_eq!(placed(&world), ["db a", "queue b", "search c"]);
+    let standbys = Vec::from_iter(world.view().list().map(|record: &ReplicatedVolume| record.pair.standby.node));
+    assert_eq!(standbys, ["b", "c", "a"].map(node_id));
+}
+
+#[test]
+fn a_primary_has_capacity_beside_the_other_services_of_its_apply() {
+    let world = World::current(&NODES);
+    for (name, memory) in [("a", GIB), ("b", GIB), ("c", 4 * GIB)] {
+        world.put(Node { resources: [(MEMORY.to_owned(), memory)].into(), ..node(name) });
+    }
+    let services = ["db", "mail", "queue", "search"].map(|name| (name, moves::reserving(service(1), 0, GIB)));
+    apply(&world, separate(services)).unwrap();
+    assert_eq!(placed(&world), ["db a", "mail b", "queue c", "search c"]);
+}
+
 #[test]
 fn replicas_wait_on_a_dead_primary_and_follow_a_takeover_at_once() {
     let world = running(replicating(shop([("db", db()), ("worker", with_volume(service(2)))]), &["data"], 2, GIB));
