@@ -52,7 +52,8 @@ fn plan_operation(
     if kind == NodeOperationKind::Remove {
         check_node_remains(view, node, &mut transaction)?;
     }
-    let existing = view.get::<NodeOperation>(&key);
+    // A removal that has timed out was reported as failed, so a drain replaces it instead of resuming it.
+    let existing = view.get::<NodeOperation>(&key).filter(|existing| !existing.timed_out || existing.kind <= kind);
     if !force && existing.is_none_or(|existing| existing.timed_out || existing.kind < kind) {
         crate::replication::check_node_operation(view, node.id, kind)?;
     }

@@ -237,6 +237,18 @@ fn a_removal_times_out_without_progress_and_resumes_when_requested_again() {
 }
 
 #[test]
+fn a_drain_does_not_resume_a_removal_that_timed_out() {
+    for force in [false, true] {
+        let world = World::new(&["a", "b", "c"]);
+        request(&world, "b", NodeOperationKind::Remove, force).unwrap();
+        world.put(NodeOperation { timed_out: true, ..operation(&world, "b").unwrap() });
+        request(&world, "b", NodeOperationKind::Drain, false).unwrap();
+        let drain = operation(&world, "b").unwrap();
+        assert_eq!((drain.kind, drain.force, drain.timed_out), (NodeOperationKind::Drain, false, false));
+    }
+}
+
+#[test]
 fn forcing_a_drain_restarts_its_timeout() {
     for web in [service(2), crate::tests::with_volume(service(2))] {
         let world = World::new(&["a", "b"]);
