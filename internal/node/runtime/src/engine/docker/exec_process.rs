@@ -11,15 +11,17 @@ use tokio::time::Instant;
 use super::{DockerEngine, SHORT_TIMEOUT};
 use crate::engine::{EngineError, TerminalSize};
 
-/// The interval between polls for the process. There is no backoff, because the command's output is held back in the
-/// meantime.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The initial delay between polls for the process.
+const MIN_POLL_DELAY: Duration = Duration::from_millis(10);
+/// The delay grows to the elapsed time divided by this. Frequent polls would take the CPU that a slow start needs, and
+/// a steeper backoff would hold back the command's output.
+const BACKOFF_DIVISOR: u32 = 5;
 
 impl DockerEngine {
     /// Waits until the command has a process or has exited, with the same timeout as the start request.
     pub(super) async fn process_of(&self, exec: &str) -> Result<Option<i32>, EngineError> {
         let docker = self.client().await?;
-        let deadline = Instant::now() + SHORT_TIMEOUT;
+        let started = Instant::now();
         loop {
             let found = self.with_timeout("inspect exec", SHORT_TIMEOUT, docker.inspect_exec(exec)).await?;
             if found.running == Some(false) && found.exit_code.is_some() {
@@ -29,13 +31,13 @@ impl DockerEngine {
             if found.running == Some(true) && found.pid != Some(0) {
                 return Ok(found.pid.and_then(|process| i32::try_from(process).ok()));
             }
-            if Instant::now() >= deadline {
+            if started.elapsed() >= SHORT_TIMEOUT {
                 return Err(EngineError::Timeout {
                     operation: "start exec".to_owned(),
                     seconds: SHORT_TIMEOUT.as_secs(),
                 });
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(MIN_POLL_DELAY.max(started.elapsed() / BACKOFF_DIVISOR)).await;
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The daemon is simulated by a small server on a temporary socket, and time is tokio's paused clock.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -26,6 +29,7 @@ enum State {
 struct SlowEngine {
     engine: DockerEngine,
     started: Instant,
+    requests: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
     _dir: tempfile::TempDir,
 }
@@ -38,9 +42,12 @@ impl SlowEngine {
         let listener = UnixListener::bind(&socket).unwrap();
         let started = Instant::now();
         let mut tasks = JoinSet::new();
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counter = requests.clone();
         tasks.spawn(async move {
             loop {
                 let (connection, _) = listener.accept().await.unwrap();
+                counter.fetch_add(1, Ordering::Relaxed);
                 response(connection, if started.elapsed() < delay { State::Starting } else { then }).await;
             }
         });
@@ -51,12 +58,13 @@ impl SlowEngine {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         });
-        SlowEngine { engine: DockerEngine::new(socket.to_str().unwrap()), started, _tasks: tasks, _dir: dir }
+        SlowEngine { engine: DockerEngine::new(socket.to_str().unwrap()), started, requests, _tasks: tasks, _dir: dir }
     }
 
     fn assert_waited_for(&self, delay: Duration) {
         let waited = self.started.elapsed();
-        assert!((delay..delay + Duration::from_millis(100)).contains(&waited), "{waited:?} instead of {delay:?}");
+        let limit = delay + delay / 5 + Duration::from_millis(100);
+        assert!((delay..limit).contains(&waited), "{waited:?} instead of {delay:?}");
     }
 }
 
@@ -101,6 +109,14 @@ async fn the_terminal_is_resized_as_soon_as_it_exists() {
         assert_eq!(slow.engine.resize("exec", SIZE).await, Ok(()), "a start that takes {delay:?}");
         slow.assert_waited_for(delay);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_start_is_not_slowed_further_by_polling() {
+    let slow = SlowEngine::new(Duration::from_secs(15), State::Running);
+    assert_eq!(slow.engine.process_of("exec").await, Ok(Some(PROCESS)));
+    let requests = slow.requests.load(Ordering::Relaxed);
+    assert!(requests < 50, "{requests} requests");
 }
 
 #[tokio::test(start_paused = true)]
