@@ -13,7 +13,7 @@ use jaco_controlplane::{
     nodes_to_query, trusts_certificates,
 };
 use jaco_identity::{JoinedNode, MAX_VALIDITY, renewal_reason};
-use jaco_state::{BoxFuture, Store};
+use jaco_state::{BoxFuture, Store, View};
 use jaco_testkit::{INCARNATION, SeededStore};
 use jaco_types::{Node, NodeId};
 use tokio::time::Instant;
@@ -160,6 +160,18 @@ async fn accepts(world: &World, verifier: NodeId, caller: NodeId) -> bool {
             confirmed.unwrap_or_else(|| witnesses.len() == 1 && trusts_certificates(&view, caller))
         }
     }
+}
+
+/// Whether a node can accept no other node of `cluster`, because every peer that it knows has been replaced.
+pub(crate) fn is_stranded(world: &World, cluster: &View, node: NodeId) -> bool {
+    let Some(view) = world.member(node).map(|member| member.store.view()) else { return false };
+    let mut witnesses = nodes_to_query(&view, &world.certificates.named_to(node));
+    witnesses.remove(&node);
+    let is_rejected = |other: &Node| {
+        !witnesses.contains_key(&other.id) && !(witnesses.len() == 1 && trusts_certificates(&view, other.id))
+    };
+    let mut others = cluster.managers().filter(|other| other.id != node).peekable();
+    !witnesses.is_empty() && others.peek().is_some() && others.all(is_rejected)
 }
 
 /// Whether one of these nodes knows the caller; `None` if none of them responds to the verifier.

@@ -55,6 +55,11 @@ async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) 
 /// Removes a node.
 pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
     let force = random.percent(50);
+    request_removal(world, random, node, force).await;
+}
+
+/// Removes a node, with or without `--force`.
+pub(crate) async fn request_removal(world: Arc<World>, random: Random, node: NodeId, force: bool) {
     world.abandon(node);
     let plan = |view: &View| {
         intent::request_node_operation(view, &hostname(node), NodeOperationKind::Remove, force, view.now_ms(), "local")

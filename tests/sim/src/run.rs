@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jaco_consensus::PeerRequest;
+use jaco_consensus::{FEATURE_LEVEL, PeerRequest};
 use jaco_scheduler::intent;
 use jaco_state::{Leadership, Store, Transaction, View};
 use jaco_testkit::{NetworkConditions, cluster_meta, data_key};
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 pub use self::faults::faults;
 use self::lost_node::Loss;
+use crate::certificates;
 use crate::client::Client;
 use crate::database;
 use crate::forged;
@@ -369,7 +370,7 @@ impl Run {
         for node in std::mem::take(&mut self.starts).into_keys() {
             self.start(node).await?;
         }
-        self.until("the cluster converges again", Run::has_converged).await?;
+        self.converge().await?;
         for node in self.running_nodes() {
             let is_member = self.model.view().get::<Node>(&node.to_string()).is_some();
             let Some(store) = self.store(node).filter(|_| is_member) else { continue };
@@ -388,12 +389,37 @@ impl Run {
                 }
             }
         }
+        // The cluster starts at level 1, and faults can keep it there, where the last version's job would be rejected.
+        self.until("the feature level is raised", Run::has_latest_level).await?;
         self.step_while(versions::deploy_last_version(self.world.clone(), self.random.split())).await?;
         self.until("the last version runs", |run| versions::is_rolled_out(&run.model.view(), &run.world)).await?;
         self.until("the database runs again", |run| database::has_recovered(&run.model.view(), &run.world)).await?;
         self.until("all nodes are in sync", Run::has_converged).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;
         self.model.complete()
+    }
+
+    /// Waits for the cluster to converge. A node whose peers were all replaced while it was cut off rejects the others by
+    /// design, so the operator shuts it down and removes it, as `docs/reference/auth-and-tokens.md` says.
+    async fn converge(&mut self) -> Result<(), Failure> {
+        loop {
+            self.until("the cluster converges again", |run| run.has_converged() || run.stranded().is_some()).await?;
+            let Some(node) = self.stranded() else { return Ok(()) };
+            self.world.trace.note(format_args!("node {node} knows no other node of the cluster"));
+            self.stop(node, StopMode::PowerFailure).await;
+            self.hosts.remove(&node);
+            self.step_while(membership::request_removal(self.world.clone(), self.random.split(), node, true)).await?;
+        }
+    }
+
+    fn stranded(&self) -> Option<NodeId> {
+        let view = self.model.view();
+        view.managers().map(|node| node.id).find(|node| certificates::is_stranded(&self.world, &view, *node))
+    }
+
+    /// Whether the cluster is at the latest feature level, and every member has applied that change.
+    fn has_latest_level(&self) -> bool {
+        self.has_converged() && self.model.view().cluster().is_some_and(|meta| meta.feature_level == FEATURE_LEVEL)
     }
 
     /// Whether there is a leader, and every node has the complete history and is a Raft member.
