@@ -57,7 +57,7 @@ fn seeds_pass() {
 /// Each of these seeds found a bug. A code change alters what happens in a seed, so every bug also has its own test.
 #[test]
 fn seeds_that_failed_before_pass() {
-    for seed in ["8", "65", "90", "127", "20123", "320895904", "785834117", "94980218", "94980224"] {
+    for seed in ["8", "65", "90", "127", "20123", "320895904", "785834117", "94980218", "94980224", "94980383"] {
         passed(&["--seeds", "1", "--seed", seed]);
     }
 }

@@ -6,7 +6,8 @@
 //! - a new node starts as a learner. Learners whose log has caught up are promoted in hostname order;
 //! - if there are too many voters, the last by hostname is demoted. A dead voter is demoted before any live one, and
 //!   the leader is never demoted;
-//! - a live voter leaves only if a majority of the remaining voters is responding.
+//! - a live voter leaves only if a majority of the remaining voters is responding;
+//! - a leader that is not a voter transfers leadership to one.
 
 use jaco_types::{Hostname, NodeId};
 
@@ -54,7 +55,7 @@ pub enum MembershipStep {
     Demote(NodeId),
     /// A learner is removed from the membership.
     Remove(NodeId),
-    /// The leader, which is being removed, transfers leadership to this voter.
+    /// The leader, which is being removed or has no vote, transfers leadership to this voter.
     TransferLeadership(NodeId),
 }
 
@@ -78,6 +79,13 @@ pub fn membership_step(
 ) -> Option<MembershipStep> {
     let mut nodes: Vec<&NodeRaftState> = nodes.iter().collect();
     nodes.sort_by(|a, b| (&a.hostname, a.id).cmp(&(&b.hostname, b.id)));
+    // A node can win an election while its own demotion is uncommitted, if it is the only one with that log entry. Raft
+    // then keeps it as the leader, but a sole voter never forwards a proposal to another node.
+    if nodes.iter().any(|node| node.id == leader && node.suffrage == Suffrage::Learner)
+        && let Some(voter) = nodes.iter().find(|node| node.suffrage == Suffrage::Voter && node.is_responding)
+    {
+        return Some(MembershipStep::TransferLeadership(voter.id));
+    }
     let joining = nodes.iter().find(|node| !node.leaving && node.suffrage == Suffrage::None);
     if let Some(node) = joining {
         return Some(MembershipStep::AddLearner(node.id));

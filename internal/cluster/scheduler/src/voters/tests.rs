@@ -71,6 +71,19 @@ fn the_voter_count_grows_with_the_cluster_size() {
 }
 
 #[test]
+fn a_leader_without_a_vote_hands_over_to_a_responding_voter() {
+    let mut members = vec![member(1, Suffrage::Learner), member(2, Suffrage::Voter)];
+    assert_eq!(
+        settle(&mut members, &mut BTreeMap::new(), &mut NodeId(1)),
+        [MembershipStep::TransferLeadership(NodeId(2))]
+    );
+
+    members[1].is_responding = false;
+    members.extend([3, 4].map(|id| member(id, Suffrage::Voter)));
+    assert_eq!(membership_step(&members, &[], NodeId(1)), Some(MembershipStep::TransferLeadership(NodeId(3))));
+}
+
+#[test]
 fn a_learner_that_is_behind_waits() {
     let mut behind = member(2, Suffrage::Learner);
     behind.caught_up = false;
