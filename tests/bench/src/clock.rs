@@ -13,6 +13,8 @@ use crate::idle::wait;
 
 /// Timeout for a cluster operation.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(180);
+/// Longer than the `--timeout` of any timed command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(660);
 /// Polling interval for waits that do not affect a result.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,7 +50,7 @@ pub(crate) fn parse_time(text: &Value) -> Option<f64> {
 /// of milliseconds.
 pub(crate) fn timed(host: &Host, command: &str) -> anyhow::Result<Span> {
     let script = format!("date +%s.%N; {command} >&2; date +%s.%N");
-    let output = host.run_within(LONG_TIMEOUT, &["sh", "-ec", &script])?.ok().with_context(|| command.to_owned())?;
+    let output = host.run_within(COMMAND_TIMEOUT, &["sh", "-ec", &script])?.ok().with_context(|| command.to_owned())?;
     let (begun, ended) =
         output.trim().split_once('\n').with_context(|| format!("expected two timestamps in {output:?}"))?;
     Ok(Span { begun: begun.parse()?, ended: ended.parse()? })

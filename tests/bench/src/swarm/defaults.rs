@@ -34,7 +34,9 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, both: &mut Conte
         let service = Service { replicas, order, has_health_check: true, version: 1 };
         let name = format!("rollout of {replicas}, {label}");
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        for round in 1..=settings.pairs(3, 1) {
+        // A round with many replicas takes five minutes.
+        let rounds = if replicas == MANY_REPLICAS { 1 } else { settings.pairs(3, 1) };
+        for round in 1..=rounds {
             let Contenders { jaco, swarm } = both;
             let started = [&mut *jaco, &mut *swarm].map(|side| side.sample(|site| site.ensure_running(service)));
             let [of_jaco, of_swarm] = started.map(|before| before.map(Service::changed));
