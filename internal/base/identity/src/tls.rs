@@ -78,6 +78,13 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
+/// Returns the provider for clients, which offers only X25519. A server would choose P-384 if it were offered, and that
+/// is so slow that hundreds of reconnecting nodes overload a manager.
+fn client_provider() -> Arc<CryptoProvider> {
+    let kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
+    Arc::new(CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(provider()) })
+}
+
 /// Adapts our clock to the TLS library's interface.
 struct Time(Arc<dyn WallClock>);
 

@@ -19,7 +19,7 @@ use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{ClientRoot, ExpectedNode, ServerVerifier};
 use super::verify_error::VerifyError;
-use super::{ALPN, ConfigError, Time, provider};
+use super::{ALPN, ConfigError, Time, client_provider, provider};
 use crate::certificate::Certificate;
 use crate::clock::WallClock;
 use crate::hash::Fingerprint;
@@ -134,7 +134,7 @@ impl Connector {
             Trust::Pinned(fingerprint) => ClientRoot::Pinned(*fingerprint),
         };
         let time = Arc::new(Time(Arc::clone(&options.clock)));
-        let builder = ClientConfig::builder_with_details(provider(), time)
+        let builder = ClientConfig::builder_with_details(client_provider(), time)
             .with_protocol_versions(&[&TLS13])
             .map_err(library_error)?
             // `dangerous` because the verifier is our own; it wraps the library's path validation and drops none of its checks.

@@ -14,7 +14,7 @@ use crate::certificate::Certificate;
 /// bytes.
 #[derive(Debug)]
 pub struct TlsStream<S> {
-    stream: tokio_rustls::TlsStream<S>,
+    pub(super) stream: tokio_rustls::TlsStream<S>,
     remote: RemoteIdentity,
     /// The CA that signed the peer's certificate, if it presented one.
     signer: Option<Root>,

@@ -101,6 +101,15 @@ async fn a_foreign_ca_is_rejected_on_both_sides() {
 }
 
 #[tokio::test]
+async fn nodes_negotiate_x25519_in_one_round_trip() {
+    let rig = Rig::new();
+    let (server, _client) = connected(&rig.members(), &rig.client(Some(rig.node(2, 30)))).await;
+    let (_, connection) = server.stream.get_ref();
+    assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+    assert_eq!(connection.handshake_kind(), Some(rustls::HandshakeKind::Full));
+}
+
+#[tokio::test]
 async fn only_the_expected_node_is_accepted() {
     let rig = Rig::new();
     let client = rig.client(Some(rig.node(2, 30)));
