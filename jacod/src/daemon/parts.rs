@@ -58,6 +58,8 @@ pub(super) struct Base {
     pub(super) node: NodeId,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) node_store: NodeStore,
+    /// Only a manager has one.
+    pub(super) raft_thread: Option<jaco_consensus::RaftThread>,
     /// The same store, for components that are unaware of consensus.
     pub(super) store: Arc<dyn Store>,
     pub(super) peers: OtherDaemons,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes};
 use jaco_client::{NodeCallError, NodeClient};
-use jaco_consensus::{Options, PeerTransport, RaftTarget, ReplicatedStore};
+use jaco_consensus::{Options, PeerTransport, RaftTarget, RaftThread, ReplicatedStore, Timing};
 use jaco_controlplane::{ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, sign_node};
 use jaco_identity::{
     Acceptor, Authority, CertificateRequest, ClientOptions, Connector, Credential, LiveAuthorities, LiveCredential,
@@ -30,6 +30,7 @@ struct RunningNode {
     node_client: NodeClient,
     stop: CancellationToken,
     tasks: TaskTracker,
+    _raft_thread: RaftThread,
     _disk: tempfile::TempDir,
 }
 
@@ -64,7 +65,8 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
     options.write_authorizer = Arc::new(ClusterWrites);
     options.address = node.cluster_address.clone();
     options.incarnation = Some(INCARNATION);
-    let store = ReplicatedStore::open(options).await.unwrap();
+    let raft_thread = RaftThread::start(&node_client).unwrap();
+    let store = raft_thread.run(ReplicatedStore::open(options)).await.unwrap();
     let api = InternalApi::new(InternalParts {
         store: Arc::new(store.clone()),
         peers: Arc::new(store.clone()),
@@ -78,9 +80,16 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
     });
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
-    tasks.spawn(serve_nodes(api, listener, acceptor.unwrap(), PortLimits::default(), stop.clone()));
+    tasks.spawn(serve_nodes(
+        api,
+        listener,
+        acceptor.unwrap(),
+        PortLimits::default(),
+        raft_thread.handle(),
+        stop.clone(),
+    ));
     tasks.close();
-    RunningNode { store, node, node_client, stop, tasks, _disk: disk }
+    RunningNode { store, node, node_client, stop, tasks, _raft_thread: raft_thread, _disk: disk }
 }
 
 impl RunningNode {
@@ -97,20 +106,39 @@ fn claim(key: &str, actor: &str) -> Transaction {
     transaction
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_stores_replicate_over_tls() {
-    let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
-    let (first, second, third) = (start(&authority, 1).await, start(&authority, 2).await, start(&authority, 3).await);
+async fn form_cluster([first, second, third]: [&RunningNode; 3]) {
     let mut transaction = Transaction::new("system");
-    for running in [&first, &second, &third] {
+    for running in [first, second, third] {
         transaction.put(running.node.clone());
     }
     first.store.initialize(cluster_meta(), transaction).await.unwrap();
-    for running in [&second, &third] {
+    for running in [second, third] {
         let target = RaftTarget { node_id: running.node.id, address: running.node.cluster_address.clone() };
         first.store.add_learner(target).await.unwrap();
     }
     first.store.change_voters(BTreeSet::from([NodeId(1), NodeId(2), NodeId(3)])).await.unwrap();
+}
+
+#[test]
+fn the_leader_keeps_its_lease_while_all_daemons_are_busy() {
+    let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
+    // This runtime runs its tasks only within `block_on`.
+    let daemons = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let [first, second, third] = [1, 2, 3].map(|number| daemons.block_on(start(&authority, number)));
+    daemons.block_on(form_cluster([&first, &second, &third]));
+    let before = first.store.leadership();
+    assert!(matches!(before, Leadership::Leader { .. }), "{before:?}");
+
+    let idle = tokio::runtime::Runtime::new().unwrap();
+    idle.block_on(async { tokio::time::sleep(3 * Timing::default().election_max).await });
+    assert_eq!(first.store.leadership(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_stores_replicate_over_tls() {
+    let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
+    let (first, second, third) = (start(&authority, 1).await, start(&authority, 2).await, start(&authority, 3).await);
+    form_cluster([&first, &second, &third]).await;
 
     let commit = first.store.propose(claim("tcp/1", "local")).await.unwrap();
     for running in [&second, &third] {

@@ -1,9 +1,9 @@
 //! Calls other nodes in the cluster, authenticating with this node's certificate.
 //!
-//! Each peer has one connection for Raft and short calls, one for logs, and one for blobs (content-addressed files,
-//! such as uploaded project files). Each exec or volume operation uses a dedicated connection. A connection is closed
-//! when its peer is unresponsive for 3 s, whether or not it is in use, and the next call reconnects. Idle connections
-//! are closed too, except between two Raft voters.
+//! Each peer has one connection for Raft, one for short calls, one for logs, and one for blobs (content-addressed
+//! files, such as uploaded project files). Each exec or volume operation uses a dedicated connection. A connection is
+//! closed when its peer is unresponsive for 3 s, whether or not it is in use, and the next call reconnects. Idle
+//! connections are closed too, except the Raft connections between voters.
 
 mod requests;
 
@@ -20,6 +20,7 @@ use jaco_identity::{Connector, ExpectedNode, RemoteIdentity, TlsStream};
 use jaco_proto::{MAX_MESSAGE_BYTES, v1};
 use jaco_types::{ErrorCode, NodeId, UserError};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -103,20 +104,22 @@ struct Inner {
     connector: Connector,
     /// Returns the SHA-256 hashes (lowercase hex) of the keys that a node may use, or `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
+    raft_runtime: OnceLock<Handle>,
     shared: Mutex<HashMap<(NodeId, Purpose), PooledConnection>>,
     /// Addresses to try first for each node, before the address that the caller passes.
     address_hints: Mutex<HashMap<NodeId, String>>,
 }
 
-/// The purpose of a shared connection. Logs use a separate one, because stalled readers can fill its window and Raft
-/// must not wait for them.
+/// The purpose of a shared connection. Logs use a separate one, because stalled readers can fill its window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Purpose {
-    /// Raft, heartbeat streams (sessions) and short calls.
+    /// Raft messages, which must not wait for the runtime that serves everything else.
+    Raft,
+    /// Heartbeat streams (sessions) and short calls.
     Control,
     /// Log streams, whose readers may stall indefinitely.
     Logs,
-    /// Blobs and the replication of stored container logs, which would saturate the Raft connection.
+    /// Blobs and the replication of stored container logs, which would delay short calls.
     Blobs,
 }
 
@@ -149,6 +152,7 @@ impl NodeClient {
             inner: Arc::new(Inner {
                 connector,
                 keys: OnceLock::new(),
+                raft_runtime: OnceLock::new(),
                 shared: Mutex::default(),
                 address_hints: Mutex::default(),
             }),
@@ -162,9 +166,14 @@ impl NodeClient {
         let _already_set = self.inner.keys.set(Box::new(keys));
     }
 
+    /// Makes new Raft connections run on this runtime instead of the caller's. Only the first call has an effect.
+    pub fn set_raft_runtime(&self, runtime: Handle) {
+        let _already_set = self.inner.raft_runtime.set(runtime);
+    }
+
     /// Returns whether the given node responds at this address, or `None` if nothing accepts connections there.
     pub async fn is_at(&self, node: NodeId, address: &str) -> Option<bool> {
-        match self.inner.open_at(node, address).await {
+        match self.inner.open_at(node, address, Purpose::Control).await {
             Ok(_stream) => Some(true),
             Err(OpenError::Timeout | OpenError::Tcp(_)) => None,
             Err(_other_node) => Some(false),
@@ -182,7 +191,7 @@ impl NodeClient {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
         connections.retain(|(node, purpose), pooled| {
             let is_used = Arc::strong_count(&pooled.connection) > 1 || pooled.used_at.elapsed() < IDLE_TIMEOUT;
-            is_used || (*purpose == Purpose::Control && keep_connected.contains(node))
+            is_used || (*purpose == Purpose::Raft && keep_connected.contains(node))
         });
     }
 
@@ -194,7 +203,7 @@ impl NodeClient {
         message: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, NodeCallError> {
-        let mut client = self.shared(node, address, Purpose::Control)?.client();
+        let mut client = self.shared(node, address, Purpose::Raft)?.client();
         Ok(with_deadline(address, deadline, client.peer(v1::PeerMessage { message })).await?.message)
     }
 
@@ -206,7 +215,7 @@ impl NodeClient {
         address: String,
         messages: Pin<Box<dyn Stream<Item = Bytes> + Send>>,
     ) -> Pin<Box<dyn Future<Output = Result<MessageStream, NodeCallError>> + Send>> {
-        let connection = self.shared(node, &address, Purpose::Control);
+        let connection = self.shared(node, &address, Purpose::Raft);
         let messages = Messages(messages.map(|message| v1::PeerMessage { message }).boxed());
         Box::pin(async move {
             let connection = connection?;
@@ -267,11 +276,7 @@ impl NodeClient {
             pooled.used_at = Instant::now();
             return Ok(Arc::clone(&pooled.connection));
         }
-        let flow = match purpose {
-            Purpose::Control | Purpose::Blobs => FlowControl::CONTROL,
-            Purpose::Logs => FlowControl::LOGS,
-        };
-        let channel = self.channel(node, address, flow, CancellationToken::new())?;
+        let channel = self.channel(node, address, purpose, CancellationToken::new())?;
         let shared = Arc::new(SharedConnection {
             address: address.to_owned(),
             channel,
@@ -287,9 +292,12 @@ impl NodeClient {
         &self,
         node: NodeId,
         address: &str,
-        flow: FlowControl,
+        purpose: Purpose,
         closed: CancellationToken,
     ) -> Result<Channel, NodeCallError> {
+        let flow = if purpose == Purpose::Logs { FlowControl::LOGS } else { FlowControl::CONTROL };
+        // A channel's tasks run on the runtime that creates it.
+        let _entered = self.inner.raft_runtime.get().filter(|_| purpose == Purpose::Raft).map(Handle::enter);
         let invalid_address = |error: tonic::transport::Error| NodeCallError::Unreachable {
             address: address.to_owned(),
             reason: error.to_string(),
@@ -300,7 +308,7 @@ impl NodeClient {
         let open = tower::service_fn(move |_| {
             let (inner, target, closed) = (inner.upgrade(), target.clone(), closed.clone());
             async move {
-                let stream = inner.ok_or(OpenError::Closed)?.open(node, &target).await?;
+                let stream = inner.ok_or(OpenError::Closed)?.open(node, &target, purpose).await?;
                 Ok::<_, OpenError>(TokioIo::new(Closable::new(stream, closed)))
             }
         });
@@ -346,22 +354,23 @@ impl Inner {
         self.address_hints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn open(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
+    async fn open(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<TlsStream<TcpStream>, OpenError> {
         let hint = self.address_hints().get(&node).filter(|hint| *hint != address).cloned();
-        let Some(hint) = hint else { return self.open_at(node, address).await };
-        if let Ok(stream) = self.open_at(node, &hint).await {
+        let Some(hint) = hint else { return self.open_at(node, address, purpose).await };
+        if let Ok(stream) = self.open_at(node, &hint, purpose).await {
             return Ok(stream);
         }
-        let stream = self.open_at(node, address).await?;
+        let stream = self.open_at(node, address, purpose).await?;
         self.address_hints().remove(&node);
         Ok(stream)
     }
 
-    async fn open_at(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
+    async fn open_at(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<TlsStream<TcpStream>, OpenError> {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| OpenError::Timeout)?.map_err(OpenError::Tcp)?;
         stream.set_nodelay(true).map_err(OpenError::Tcp)?;
-        let stream = self.connector.connect(stream, ExpectedNode::Only(node)).await?;
+        let connector = if purpose == Purpose::Raft { &self.connector.for_raft() } else { &self.connector };
+        let stream = connector.connect(stream, ExpectedNode::Only(node)).await?;
         let expected = self.keys.get().and_then(|keys| keys(node));
         match (expected, stream.remote()) {
             (Some(expected), RemoteIdentity::Node { public_key, .. })

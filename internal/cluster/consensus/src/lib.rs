@@ -27,6 +27,7 @@ mod options;
 mod owner;
 mod quota_monitor;
 mod raft;
+mod raft_thread;
 mod replicated_store;
 mod runtime;
 mod self_check;
@@ -46,6 +47,7 @@ pub use options::{
     WriteAuthorizer,
 };
 pub use owner::OwnerError;
+pub use raft_thread::RaftThread;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
 pub use self_check::{

@@ -1,7 +1,7 @@
 //! Runs CPU-bound work on the blocking pool.
 //!
-//! Parsing, comparing, encrypting or redacting a large manifest can take longer than the leader's lease. On Tokio's
-//! worker threads, that would delay Raft heartbeats and cause an election.
+//! Parsing, comparing, encrypting or redacting a large manifest can take a second. On Tokio's worker threads, that
+//! would delay the nodes' heartbeats and all other calls.
 //!
 //! `block_in_place` is not an alternative: it lets a worker thread exit, which sends the parent-death signal to the
 //! builds that it started.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use jaco_client::NodeClient;
-use jaco_consensus::{Options as StoreOptions, PeerTransport, ReplicatedStore, SequenceFile};
+use jaco_consensus::{Options as StoreOptions, PeerTransport, RaftThread, ReplicatedStore, SequenceFile};
 use jaco_controlplane::{ClusterWrites, Encryption};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
@@ -47,6 +47,7 @@ pub(super) async fn open(
 ) -> anyhow::Result<Base> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let mut options = store_options(&config, node, &clock, commits);
+    let mut raft_thread = None;
     let node_store = match membership {
         None => NodeStore::Raft(ReplicatedStore::open(options).await?),
         Some(Membership { trust, node_client, .. }) if trust.record.is_worker => {
@@ -59,7 +60,9 @@ pub(super) async fn open(
         }
         Some(Membership { trust, node_client, .. }) => {
             options.transport = Arc::new(PeerTransport(node_client.clone()));
-            NodeStore::Raft(ReplicatedStore::open_joined(options, &trust.record).await?)
+            let thread = raft_thread.insert(RaftThread::start(node_client).context("cannot start the Raft thread")?);
+            let record = trust.record.clone();
+            NodeStore::Raft(thread.run(async move { ReplicatedStore::open_joined(options, &record).await }).await?)
         }
     };
     let store = node_store.shared();
@@ -74,6 +77,7 @@ pub(super) async fn open(
         store,
         peers: OtherDaemons(membership.map(|membership| membership.node_client.clone())),
         node_store,
+        raft_thread,
         role_changed: CancellationToken::new(),
         supervisor: Supervisor::new(),
         rebuild: CancellationToken::new(),

@@ -174,11 +174,13 @@ fn spawn_node_port(parts: &Parts, cluster: &ClusterParts, api: &Api) {
     };
     let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
     let listener = listeners.nodes.try_clone();
+    let raft_runtime =
+        base.raft_thread.as_ref().map_or_else(tokio::runtime::Handle::current, jaco_consensus::RaftThread::handle);
     base.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {
-        let (api, acceptor) = (api.clone(), acceptor.clone());
+        let (api, acceptor, raft_runtime) = (api.clone(), acceptor.clone(), raft_runtime.clone());
         let listener = duplicate_tcp(&listener);
         async move {
-            Box::pin(serve_nodes(api, listener?, acceptor?, PortLimits::default(), context.shutdown))
+            Box::pin(serve_nodes(api, listener?, acceptor?, PortLimits::default(), raft_runtime, context.shutdown))
                 .await
                 .map_err(|error| error.to_string())
         }

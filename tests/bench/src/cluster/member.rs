@@ -11,7 +11,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes};
 use jaco_client::NodeClient;
-use jaco_consensus::{Options, PeerTransport, RaftTarget, ReplicatedStore};
+use jaco_consensus::{Options, PeerTransport, RaftTarget, RaftThread, ReplicatedStore};
 use jaco_controlplane::{ClusterWrites, KnownNodes};
 use jaco_identity::{
     Acceptor, Certificate, Credential, LiveAuthorities, LiveCredential, PrivateKey, ServerOptions, SystemWallClock,
@@ -85,7 +85,8 @@ async fn serve(dir: &Path) -> anyhow::Result<()> {
     options.address.clone_from(&node.cluster_address);
     options.incarnation = Some(INCARNATION);
     let listener = TcpListener::bind(&node.cluster_address).await?;
-    let store = ReplicatedStore::open(options).await?;
+    let raft_thread = RaftThread::start(&members)?;
+    let store = raft_thread.run(ReplicatedStore::open(options)).await?;
     let sessions = Arc::new(Sessions::new(&store, members.clone()));
     // Run on a runtime worker thread, as in the daemon.
     let mut tasks = JoinSet::new();
@@ -104,7 +105,7 @@ async fn serve(dir: &Path) -> anyhow::Result<()> {
     })?;
     let (fatal, socket) = (store.fatal(), dir.join("control.sock"));
     tokio::select! {
-        served = serve_nodes(api, listener, acceptor, PortLimits::default(), CancellationToken::new()) => Ok(served?),
+        served = serve_nodes(api, listener, acceptor, PortLimits::default(), raft_thread.handle(), CancellationToken::new()) => Ok(served?),
         result = serve_control(&socket, &store, &sessions) => result,
         fatal = fatal => anyhow::bail!("{}", fatal.reason),
     }

@@ -13,7 +13,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::{FlowControl, NodeCallError, NodeClient, Purpose, call_error, with_deadline};
+use super::{NodeCallError, NodeClient, Purpose, call_error, with_deadline};
 use crate::codec::{Encoded, Messages};
 
 impl NodeClient {
@@ -58,7 +58,7 @@ impl NodeClient {
     ) -> Result<BoxStream<'static, Result<Bytes, NodeCallError>>, NodeCallError> {
         let closed = CancellationToken::new();
         let close_on_drop = closed.clone().drop_guard();
-        let channel = self.channel(node, address, FlowControl::CONTROL, closed)?;
+        let channel = self.channel(node, address, Purpose::Control, closed)?;
         let request = Request::new(Messages(messages));
         let mut client = ready(channel).await.map_err(|status| call_error(address, &status))?;
         let responses = client.streaming(request, PathAndQuery::from_static(path), Encoded).await;

@@ -96,6 +96,7 @@ fn record(node: &TestNode) -> Node {
 async fn assert_all_calls_arrive(client: &NodeClient, node: &Node, when: &str) {
     let address = &node.cluster_address;
     let errors = [
+        ("raft", client.call(node.id, address, Bytes::new(), DEADLINE).await.err()),
         ("status", client.request(node.id, address, v1::NodeStatusRequest::default(), DEADLINE).await.err()),
         ("blob", client.request(node.id, address, v1::BlobPiece::default(), DEADLINE).await.err()),
         ("logs", client.logs(node.id, address, v1::NodeLogsRequest::default()).await.err()),
@@ -144,13 +145,13 @@ async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId])
         client.close_idle(ready_for);
         assert_all_calls_arrive(&client, &record, "later").await;
     };
-    run_until_power_failure(&node, Box::pin(calls)).await.len() - 3
+    run_until_power_failure(&node, Box::pin(calls)).await.len() - 4
 }
 
 #[tokio::test]
 async fn only_idle_connections_are_closed() {
     assert_eq!(reopened(Duration::ZERO, false, &[]).await, 0);
-    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(2)]).await, 3);
-    assert_eq!(reopened(IDLE_TIMEOUT, true, &[]).await, 2, "that of a session stays");
-    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(1)]).await, 2, "that for votes stays");
+    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(2)]).await, 4);
+    assert_eq!(reopened(IDLE_TIMEOUT, true, &[]).await, 3, "that of a session stays");
+    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(1)]).await, 3, "that for votes stays");
 }

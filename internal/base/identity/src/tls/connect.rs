@@ -24,8 +24,9 @@ use crate::certificate::Certificate;
 use crate::clock::WallClock;
 use crate::hash::Fingerprint;
 
-/// The TLS library requires a server name. This one is neither sent nor compared; [`ExpectedNode`] decides which server is accepted.
-const SERVER_NAME: &str = "node.jaco.internal";
+/// The TLS library requires a server name. Only [`Connector::for_raft`] sends it, and it is never compared with a
+/// certificate: [`ExpectedNode`] decides which server is accepted.
+pub(super) const SERVER_NAME: &str = "raft.jaco.internal";
 
 /// The CA that a client trusts.
 #[derive(Debug, Clone)]
@@ -148,6 +149,14 @@ impl Connector {
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         Ok(Connector { config, root, clock: options.clock, handshake_timeout: options.handshake_timeout })
+    }
+
+    /// Returns a connector whose connections the server recognizes with [`TlsStream::is_for_raft`].
+    #[must_use]
+    pub fn for_raft(&self) -> Connector {
+        let mut connector = self.clone();
+        connector.config.enable_sni = true;
+        connector
     }
 
     /// Performs the handshake over a connected stream. Cancelling it closes the connection.

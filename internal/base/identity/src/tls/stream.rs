@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authorities::Root;
+use super::connect::SERVER_NAME;
 use super::remote::RemoteIdentity;
 use crate::certificate::Certificate;
 
@@ -52,6 +53,18 @@ impl<S> TlsStream<S> {
     /// Returns the underlying stream, for setting socket options.
     pub fn get_ref(&self) -> &S {
         self.stream.get_ref().0
+    }
+
+    /// Returns the underlying stream, for replacing it with a duplicate.
+    pub fn socket_mut(&mut self) -> &mut S {
+        self.stream.get_mut().0
+    }
+
+    /// Returns whether a manager has opened this incoming connection for Raft messages.
+    pub fn is_for_raft(&self) -> bool {
+        let tokio_rustls::TlsStream::Server(stream) = &self.stream else { return false };
+        stream.get_ref().1.server_name() == Some(SERVER_NAME)
+            && matches!(self.remote, RemoteIdentity::Node { is_worker: false, .. })
     }
 }
 

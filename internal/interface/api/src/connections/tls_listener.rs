@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -174,6 +175,19 @@ pub(crate) struct TlsConnection {
     stream: TlsStream<TcpStream>,
     client: TlsClient,
     pub(crate) usage: Arc<ConnectionUsage>,
+}
+
+impl TlsConnection {
+    pub(crate) fn is_for_raft(&self) -> bool {
+        self.stream.is_for_raft()
+    }
+
+    /// Registers the socket with the calling runtime, so that it no longer waits for the one that accepted it.
+    pub(crate) fn move_to_current_runtime(mut self) -> io::Result<Self> {
+        let socket = self.stream.socket_mut();
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(self)
+    }
 }
 
 impl Connected for TlsConnection {

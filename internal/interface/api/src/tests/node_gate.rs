@@ -95,7 +95,14 @@ impl NodePort {
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `shutdown`.
-        let serving = tokio::spawn(serve_nodes(api, listener, acceptor, PortLimits::default(), stop.clone()));
+        let serving = tokio::spawn(serve_nodes(
+            api,
+            listener,
+            acceptor,
+            PortLimits::default(),
+            tokio::runtime::Handle::current(),
+            stop.clone(),
+        ));
         NodePort { store, fake, authority, address, stop, serving }
     }
 

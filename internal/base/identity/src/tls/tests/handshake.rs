@@ -110,6 +110,15 @@ async fn nodes_negotiate_x25519_in_one_round_trip() {
 }
 
 #[tokio::test]
+async fn a_server_recognizes_a_raft_connection() {
+    let rig = Rig::new();
+    let manager = rig.client(Some(rig.node(2, 30)));
+    for (client, is_for_raft) in [(manager.for_raft(), true), (manager, false), (rig.client(None).for_raft(), false)] {
+        assert_eq!(connected(&rig.api(), &client).await.0.is_for_raft(), is_for_raft);
+    }
+}
+
+#[tokio::test]
 async fn only_the_expected_node_is_accepted() {
     let rig = Rig::new();
     let client = rig.client(Some(rig.node(2, 30)));
