@@ -53,6 +53,9 @@ use crate::clock::WallClock;
 
 /// The application protocol of every connection: HTTP/2.
 const ALPN: &[u8] = b"h2";
+/// The TLS library requires a server name. Only [`Connector::for_raft`] sends it, and it is never compared with a
+/// certificate: [`ExpectedNode`] decides which server is accepted.
+const SERVER_NAME: &str = "raft.jaco.internal";
 
 /// Why a TLS configuration could not be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

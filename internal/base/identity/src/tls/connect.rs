@@ -19,14 +19,10 @@ use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{ClientRoot, ExpectedNode, ServerVerifier};
 use super::verify_error::VerifyError;
-use super::{ALPN, ConfigError, Time, client_provider, provider};
+use super::{ALPN, ConfigError, SERVER_NAME, Time, client_provider, provider};
 use crate::certificate::Certificate;
 use crate::clock::WallClock;
 use crate::hash::Fingerprint;
-
-/// The TLS library requires a server name. Only [`Connector::for_raft`] sends it, and it is never compared with a
-/// certificate: [`ExpectedNode`] decides which server is accepted.
-pub(super) const SERVER_NAME: &str = "raft.jaco.internal";
 
 /// The CA that a client trusts.
 #[derive(Debug, Clone)]

@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::SERVER_NAME;
 use super::authorities::Root;
-use super::connect::SERVER_NAME;
 use super::remote::RemoteIdentity;
 use crate::certificate::Certificate;
 
