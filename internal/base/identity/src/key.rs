@@ -1,7 +1,6 @@
 //! Generates, parses and encodes the private keys of nodes, operators and the CA.
 //!
-//! New keys are ECDSA P-256, the certificate library's default: every TLS stack supports them, and signing takes tens
-//! of microseconds.
+//! New keys are ECDSA P-256: every TLS stack supports them, and signing takes tens of microseconds.
 
 use std::fmt;
 
@@ -39,7 +38,7 @@ pub struct PrivateKey {
 impl PrivateKey {
     /// Generates a random key.
     pub fn generate() -> Result<PrivateKey, KeyError> {
-        PrivateKey::from_pair(&KeyPair::generate().map_err(unusable)?)
+        PrivateKey::from_pair(&generate_pair().map_err(unusable)?)
     }
 
     /// Parses a PEM-encoded PKCS #8 key.
@@ -78,6 +77,11 @@ impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PrivateKey").field("public", &self.public).finish_non_exhaustive()
     }
+}
+
+/// Generates a P-256 key pair. The certificate library's default is P-384, which makes a handshake many times slower.
+pub(crate) fn generate_pair() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 // Takes the error by value, because `map_err` passes it that way.

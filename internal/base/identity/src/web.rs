@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
 use crate::authority::{MAX_TIME_MS, MIN_BACKDATING, serial};
 use crate::certificate::{dns_names_of, milliseconds};
-use crate::key::pem;
+use crate::key::{generate_pair, pem};
 
 /// Maximum size of a chain. Every node keeps it in memory, and sends it in each full handshake.
 const MAX_CHAIN_BYTES: usize = 32 * 1024;
@@ -185,7 +185,7 @@ impl WebCertificate {
 
     /// Generates a private key.
     pub fn new_key() -> Result<SecretText, WebError> {
-        Ok(KeyPair::generate().map_err(WebError::of)?.serialize_pem().into())
+        Ok(generate_pair().map_err(WebError::of)?.serialize_pem().into())
     }
 
     /// Returns a DER-encoded CSR for this domain and key.

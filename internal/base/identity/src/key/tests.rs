@@ -9,6 +9,14 @@ fn a_key_round_trips_through_pem() {
 }
 
 #[test]
+fn keys_of_nodes_and_websites_are_p256() {
+    let website = PrivateKey::from_pem(crate::WebCertificate::new_key().unwrap().reveal()).unwrap();
+    for key in [PrivateKey::generate().unwrap(), website] {
+        assert_eq!(key.pair().unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}
+
+#[test]
 fn an_invalid_key_is_rejected_without_showing_it() {
     assert_eq!(PrivateKey::from_pem("secret words").unwrap_err(), KeyError::Malformed);
     let pem = super::pem("PRIVATE KEY", b"secret words");
