@@ -101,8 +101,7 @@ pub(crate) fn wrk(url: &str, length: Duration, proxy: Option<u32>) -> anyhow::Re
     let cpu_time = || proxy.map_or(Ok(0.0), |pid| with_children(pid, cpu_seconds));
     let before = cpu_time()?;
     // wrk has no option to select curves, and its handshakes are part of the measured time. With OpenSSL's defaults, it
-    // uses X25519 with every server. A system configuration may prefer P-384, which JACO's ingress accepts and the
-    // peers do not.
+    // uses X25519 with every server. A system configuration may prefer P-384, which would add a round trip.
     let output = Command::new("wrk")
         .env("OPENSSL_CONF", "/dev/null")
         .args(["-t2", "-c", CONNECTIONS, "--latency"])
