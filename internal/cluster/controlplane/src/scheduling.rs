@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use jaco_scheduler::{Facts, Plan, Planner};
 use jaco_state::{Leadership, ProposeError, Store, Transaction, View, commit};
@@ -16,6 +17,13 @@ use crate::wake::wake_on_changes;
 /// Maximum number of consecutive passes before yielding to other tasks. Each pass builds on the commits of the previous
 /// one.
 const MAX_PASSES: u32 = 64;
+/// Planning blocks its thread, which may be the only one that serves the nodes. The pause after a pass is this many
+/// times as long as the pass, so that the nodes can finish the work that hundreds of deployments are waiting for.
+const PAUSE_FACTOR: u32 = 4;
+/// Shorter passes get no pause, which would only slow down rollouts.
+const MIN_SLOW_PASS: Duration = Duration::from_millis(5);
+/// Limits the delay that a pause adds to a failover.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// This node's scheduler. It plans and proposes only while the node is the leader. Cheap to clone.
 #[derive(Clone)]
@@ -31,6 +39,7 @@ pub struct Scheduling {
 pub struct SchedulingPass {
     scheduling: Scheduling,
     planner: Planner,
+    paused_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -79,7 +88,7 @@ impl Scheduling {
 
     /// Returns a body for the scheduler loop.
     pub fn pass(&self) -> SchedulingPass {
-        SchedulingPass { scheduling: self.clone(), planner: Planner::new() }
+        SchedulingPass { scheduling: self.clone(), planner: Planner::new(), paused_until: None }
     }
 
     /// Commits one transaction of a plan computed from `view` and `facts`.
@@ -140,6 +149,9 @@ impl LoopBody for SchedulingPass {
     /// Plans until nothing is left to do. Returns early on shutdown or loss of leadership.
     async fn run(&mut self, context: &TaskContext) -> Result<(), SchedulingError> {
         for _ in 0..MAX_PASSES {
+            if let Some(until) = self.paused_until.take() {
+                context.shutdown.run_until_cancelled(tokio::time::sleep_until(until)).await;
+            }
             let Leadership::Leader { term } = self.scheduling.store.leadership() else { return Ok(()) };
             let view = self.scheduling.store.view();
             if view.cluster().is_none() || context.shutdown.is_cancelled() {
@@ -147,7 +159,10 @@ impl LoopBody for SchedulingPass {
             }
             self.scheduling.counters.passes.fetch_add(1, Ordering::Relaxed);
             let facts = self.scheduling.sessions.as_ref().map(SessionTable::facts).unwrap_or_default();
+            let started = Instant::now();
             let Plan { transactions, next_pass_at: again_at } = self.planner.plan_with(&view, term, &facts);
+            let took = started.elapsed();
+            self.paused_until = (took >= MIN_SLOW_PASS).then(|| Instant::now() + (took * PAUSE_FACTOR).min(MAX_PAUSE));
             if let Some(at) = again_at {
                 context.run_again_at(Instant::now() + at.saturating_sub(facts.now));
             }

@@ -64,42 +64,31 @@ pub(crate) fn excluded<'a>(
         let outdated = copies.iter().filter(|copy| copy.is_superseded() || (is_abandoned && is_unassigned(view, copy)));
         excluded.extend(outdated.map(|copy| (copy.node, Exclusion::OutdatedCopy(spec.volume_source(key)))));
     }
-    let ineligible = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
-    let mut ineligible = Excluded::from_iter(ineligible.map(|node| (node.id, Exclusion::Architecture)));
-    if let Some(preview) = view.preview(&spec.name) {
-        // A preview's volumes are deleted with it, so a node must first confirm that it has no older ones by that name.
-        let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
-        ineligible.extend(unchecked.map(|node| (node.id, Exclusion::UncheckedForPreview)));
-    }
-    if paths.is_empty() && devices.is_empty() && service.node_rules.constraints.is_empty() {
-        excluded.extend(ineligible);
-        return excluded;
-    }
     // A node that runs an older version has no `HostPaths` record. Assume that the path exists there.
     let path_exists = |node: NodeId, path: &str| {
         view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |host_paths| host_paths.has(path))
     };
-    let all_paths = || paths.iter().map(|path| path.as_str()).chain(devices.iter().copied());
-    let is_check_pending = cluster.eligible().any(|node| all_paths().any(|path| path_exists(node.id, path).is_none()));
+    let mut all_paths = paths.iter().map(|path| path.as_str()).chain(devices.iter().copied());
+    let is_check_pending = all_paths.any(|path| cluster.eligible().any(|node| path_exists(node.id, path).is_none()));
+    let preview = view.preview(&spec.name);
     let exclusion = |node: &Node| {
-        let is_missing = |path: &&&String| {
-            path_exists(node.id, path) == Some(false) && !may_create_path(view, spec, service, node.id, path)
-        };
-        let missing = paths.iter().find(is_missing).map(|path| Exclusion::MissingPath(path));
-        service
-            .node_rules
-            .unmet_by(node)
-            .map(Exclusion::Constraint)
-            .or(missing)
-            .or(devices
-                .iter()
-                .copied()
-                .find(|path| path_exists(node.id, path) == Some(false))
-                .map(Exclusion::MissingDevice))
+        // A preview's volumes are deleted with it, so a node must first confirm that it has no older ones by that name.
+        if preview.is_some_and(|preview| !preview.began_empty_on.contains(&node.id)) {
+            return Some(Exclusion::UncheckedForPreview);
+        }
+        if !service.runs_on(&node.architecture) {
+            return Some(Exclusion::Architecture);
+        }
+        if let Some(constraint) = service.node_rules.unmet_by(node) {
+            return Some(Exclusion::Constraint(constraint));
+        }
+        let is_missing = |path: &str| path_exists(node.id, path) == Some(false);
+        let path = paths.iter().find(|path| is_missing(path) && !may_create_path(view, spec, service, node.id, path));
+        path.map(|path| Exclusion::MissingPath(path))
+            .or_else(|| devices.iter().copied().find(|path| is_missing(path)).map(Exclusion::MissingDevice))
             .or(is_check_pending.then_some(Exclusion::PathCheckPending))
     };
-    excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
-    excluded.extend(ineligible);
+    excluded.extend(cluster.nodes().filter_map(|node| Some((node.id, exclusion(node.record)?))));
     excluded
 }
 

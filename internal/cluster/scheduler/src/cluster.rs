@@ -43,7 +43,7 @@ impl Availability {
 pub(crate) struct ClusterNode<'a> {
     pub(crate) id: NodeId,
     pub(crate) hostname: &'a Hostname,
-    pub(crate) labels: &'a BTreeMap<String, String>,
+    pub(crate) record: &'a Node,
     /// Whether the node accepts new replicas: it is ready and schedulable, and is not being drained or removed.
     pub(crate) eligible: bool,
     availability: Availability,
@@ -292,7 +292,7 @@ fn read_node<'a>(
     ClusterNode {
         id: node.id,
         hostname: &node.hostname,
-        labels: &node.labels,
+        record: node,
         eligible: is_schedulable && state == NodeState::Ready && operation.is_none() && !node.cordoned,
         availability,
         forced_operation: operation.filter(|operation| is_draining && operation.force).map(|operation| operation.kind),

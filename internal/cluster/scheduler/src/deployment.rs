@@ -121,13 +121,13 @@ impl<'a> DeploymentPlanner<'a> {
         let record = self.updated_record(cluster, &services);
         let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
         let mut planned = DeploymentPlan {
-            needs_another_pass: jobs.is_waiting,
+            needs_another_pass: jobs.is_waiting || !self.pre_deploy.awaited.is_empty(),
             wake_at_ms: jobs.wake_at_ms,
             awaited_jobs,
             ..DeploymentPlan::default()
         };
         for (name, plan) in services {
-            planned.needs_another_pass |= plan.needs_another_pass;
+            planned.needs_another_pass |= plan.needs_another_pass || !plan.is_settled();
             planned.lease_expires_at = planned.lease_expires_at.into_iter().chain(plan.lease_expires_at).min();
             planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(plan.wake_at_ms).min();
             match plan.blocker {

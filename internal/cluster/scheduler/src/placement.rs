@@ -46,33 +46,23 @@ pub(crate) struct Placer<'a> {
     /// This service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
     /// Only for `spread`: the eligible nodes as (replicas of this service, load, position), so that the best node sorts
-    /// first.
-    spread: BTreeSet<(usize, usize, usize)>,
+    /// first. Built for the first placement, because most passes place nothing.
+    spread: Option<BTreeSet<(usize, usize, usize)>>,
 }
 
 impl<'a> Placer<'a> {
     /// Creates a placer from the replicas that stay in place. `occupied` yields the node of each.
-    pub(crate) fn new(service: &'a ServiceSpec, cluster: &Cluster<'_>, occupied: impl Iterator<Item = NodeId>) -> Self {
+    pub(crate) fn new(service: &'a ServiceSpec, occupied: impl Iterator<Item = NodeId>) -> Self {
         let mut counts = BTreeMap::new();
         for node in occupied {
             *counts.entry(node).or_insert(0) += 1;
         }
-        let spread = match service.placement {
-            Placement::Spread => cluster
-                .eligible()
-                .filter_map(|node| {
-                    let position = cluster.position(node.id)?;
-                    Some((counts.get(&node.id).copied().unwrap_or(0), node.load.replicas, position))
-                })
-                .collect(),
-            Placement::Pack | Placement::Hosts(_) | Placement::Global => BTreeSet::new(),
-        };
         Placer {
             mode: &service.placement,
             rules: &service.node_rules,
             reservation: Reservation::of(service),
             counts,
-            spread,
+            spread: None,
         }
     }
 
@@ -128,8 +118,10 @@ impl<'a> Placer<'a> {
         is_allowed: impl Fn(&ClusterNode<'_>) -> bool,
     ) -> SpreadStep {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
-        let fullest =
-            cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
+        let with_several = self.counts.iter().filter(|(_, count)| **count >= 2);
+        let fullest = with_several
+            .filter_map(|(node, _)| cluster.get(*node).filter(|node| node.eligible))
+            .max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
         let Some(from) = fullest.map(|node| node.id) else { return SpreadStep::Balanced };
         let underloaded = || {
             cluster.eligible().filter(|node| {
@@ -150,13 +142,18 @@ impl<'a> Placer<'a> {
 
     /// Returns the node with the fewest replicas of the service. Ties are broken by lowest load, then by hostname.
     fn fewest_replicas(&mut self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let (entry, node) = self.spread.iter().find_map(|entry| {
+        let spread = self.spread.get_or_insert_with(|| {
+            let eligible = cluster.nodes().enumerate().filter(|(_, node)| node.eligible);
+            let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
+            eligible.map(|(position, node)| (count(node.id), node.load.replicas, position)).collect()
+        });
+        let (entry, node) = spread.iter().find_map(|entry| {
             let node = cluster.at(entry.2)?.id;
             is_allowed(node).then_some((*entry, node))
         })?;
-        self.spread.remove(&entry);
+        spread.remove(&entry);
         let (replicas, load, position) = entry;
-        self.spread.insert((replicas + 1, load + 1, position));
+        spread.insert((replicas + 1, load + 1, position));
         Some(node)
     }
 
@@ -164,7 +161,7 @@ impl<'a> Placer<'a> {
     /// group with the fewest replicas. Ties are broken by the following labels, then as in `fewest_replicas`.
     fn fewest_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let values = |node: NodeId| -> Vec<Option<&String>> {
-            self.rules.spread_over.iter().map(|label| cluster.get(node)?.labels.get(label)).collect()
+            self.rules.spread_over.iter().map(|label| cluster.get(node)?.record.labels.get(label)).collect()
         };
         let groups = |node| {
             let values = values(node);

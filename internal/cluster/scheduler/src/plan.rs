@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
-    Component, Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId,
-    NodeMark, NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicatedVolume, Rollout, VolumeCopy,
+    Component, Deployment, DeploymentName, DeploymentRevision, ExclusiveSlot, Job, Kind, NodeId, NodeMark, NodeStatus,
+    ReplicaDesired, ReplicaId, ReplicaObserved, ReplicatedVolume, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
@@ -51,9 +51,9 @@ pub struct Planner {
     last_view: View,
     replicas: BTreeMap<DeploymentName, BTreeSet<ReplicaId>>,
     load: BTreeMap<NodeId, Load>,
-    /// The deployments to plan: those that changed since the last pass, have not converged, or had work left in that
-    /// pass.
-    dirty: BTreeSet<DeploymentName>,
+    /// The deployments to plan: those that changed since the last pass, or had work left in that pass. One that only
+    /// waits for its containers has none, because their reports mark it as changed.
+    pub(crate) dirty: BTreeSet<DeploymentName>,
     /// The earliest timer of each deployment, on the wall clock.
     timers: BTreeMap<DeploymentName, u64>,
     last_wall_ms: u64,
@@ -91,8 +91,7 @@ impl Planner {
         for name in &std::mem::take(&mut self.dirty) - &dirty {
             let ids = self.replicas.get(&name).into_iter().flatten();
             let existing: Vec<&ReplicaDesired> = ids.filter_map(|id| view.get(id.as_str())).collect();
-            let deployment = view.get::<Deployment>(name.as_str());
-            let planned = match deployment {
+            let planned = match view.get::<Deployment>(name.as_str()) {
                 Some(deployment) => plan_deployment(&pass, &mut cluster, deployment, &existing),
                 None => DeploymentPlan {
                     transactions: remove_orphans(view, term, &name, &existing),
@@ -101,8 +100,7 @@ impl Planner {
             };
             self.timers.remove(&name);
             self.timers.extend(planned.wake_at_ms.map(|at_ms| (name.clone(), at_ms)));
-            let converged = deployment.is_none_or(|deployment| deployment.status == DeploymentStatus::Active);
-            if planned.needs_another_pass || !planned.transactions.is_empty() || !converged {
+            if planned.needs_another_pass || !planned.transactions.is_empty() {
                 dirty.insert(name);
             }
             plan.transactions.extend(planned.transactions);

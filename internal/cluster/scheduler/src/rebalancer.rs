@@ -257,7 +257,11 @@ impl Rebalancer {
         // Avoid a move that spreads the service's replicas less evenly, because the planner would undo it.
         let keeps_placement = count(dst.id) < count(src.id)
             && (service.placement == Placement::Spread || count(src.id) == 1)
-            && service.node_rules.spread_over.iter().all(|label| src.labels.get(label) == dst.labels.get(label));
+            && service
+                .node_rules
+                .spread_over
+                .iter()
+                .all(|label| src.record.labels.get(label) == dst.record.labels.get(label));
         let has_capacity = dst.shortfall(&Reservation::of(service)).is_none();
         let checks = [
             (candidate.relief() >= MIN_RELIEF, SkipReason::ReliefFloor),

@@ -163,7 +163,7 @@ pub(crate) fn plan_service<'a>(
     let reclaimed: Vec<_> =
         reclaimable.iter().map(|standby| (standby.node, Reservation::of_replica(input.view, standby))).collect();
     reclaimed.iter().for_each(|(node, reservation)| cluster.remove_load(*node, reservation));
-    let mut placer = Placer::new(input.spec, cluster, kept);
+    let mut placer = Placer::new(input.spec, kept);
     planner.plan_instances(cluster, &mut placer, &instances);
     reclaimed.iter().for_each(|(node, reservation)| cluster.add_load(*node, reservation));
     planner.plan_standbys(cluster, &mut placer, &instances, standbys);

@@ -56,6 +56,15 @@ impl ServicePlan<'_> {
         self.is_skipped || (!self.replicas.is_empty() && self.replicas.iter().all(is_completed))
     }
 
+    /// Whether every replica exists with its final node and settings. Its container may have yet to start.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.replicas.iter().all(PlannedReplica::is_final)
+            && self.blocker.is_none()
+            && self.blocked_by.is_empty()
+            && !self.has_leftovers
+            && !self.has_open_rollout()
+    }
+
     pub(crate) fn has_open_rollout(&self) -> bool {
         self.rollout.as_ref().is_some_and(Rollout::is_open)
     }
@@ -87,6 +96,11 @@ pub(crate) struct PlannedReplica<'a> {
 }
 
 impl PlannedReplica<'_> {
+    /// Whether the replica has the active revision, and stays on a live node.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_current && self.is_settled && !self.node_lost
+    }
+
     /// Whether the replica has the active revision, and is either running after passing health verification or has
     /// completed.
     pub(crate) fn is_working(&self) -> bool {

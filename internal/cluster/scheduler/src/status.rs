@@ -50,10 +50,7 @@ fn details<'t>(fields: impl IntoIterator<Item = (&'t str, &'t str)>) -> BTreeMap
 }
 
 fn is_running(replica: &PlannedReplica<'_>) -> bool {
-    replica.is_current
-        && replica.is_settled
-        && !replica.node_lost
-        && matches!(replica.state, Some(ReplicaState::Running | ReplicaState::Completed))
+    replica.is_final() && matches!(replica.state, Some(ReplicaState::Running | ReplicaState::Completed))
 }
 
 fn blocker_details(service: &ServiceName, blocker: &CreateBlocker) -> BTreeMap<String, String> {

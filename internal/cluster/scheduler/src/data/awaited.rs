@@ -93,6 +93,9 @@ pub fn has_replacement(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
 /// reason.
 pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> BTreeMap<NodeId, String> {
     let lost = Vec::from_iter(copies_awaiting_restore(view, spec, name).filter(|copy| is_per_host(view, copy)));
+    if lost.is_empty() {
+        return BTreeMap::new();
+    }
     let reason = |node: &Node| {
         let copy = lost.iter().find(|copy| !has_replacement(view, copy, node.id))?;
         Some((node.id, MissingData::Lost((*copy).clone()).describe(view)))

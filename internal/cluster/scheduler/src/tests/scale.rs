@@ -1,4 +1,4 @@
-//! Measures how long a planning pass over a large cluster takes.
+//! Tests the cost of a planning pass over a large cluster.
 //!
 //! The limits are far above the expected times, so that the test does not fail on a loaded machine.
 
@@ -31,6 +31,16 @@ fn thousands_of_nodes_and_replicas_are_planned_quickly() {
     );
     assert!(place < Duration::from_secs(60) && full < Duration::from_secs(20));
     assert!(idle.max(apply).max(observed) < Duration::from_secs(5));
+}
+
+#[test]
+fn a_deployment_that_only_waits_for_its_containers_is_not_planned_again() {
+    let world = World::current(&["a", "b"]);
+    world.apply(spec("starting", [("web", service(2))]));
+    world.apply(spec("unplaced", [("web", ServiceSpec { placement: hosts(&["gone"]), ..service(1) })]));
+    world.plan_all();
+    assert_eq!(world.deployment("starting").status, DeploymentStatus::Pending);
+    assert_eq!(world.planner.borrow().dirty, [deployment("unplaced")].into());
 }
 
 fn time<R>(work: impl FnOnce() -> R) -> Duration {
