@@ -63,8 +63,14 @@ pub fn plan_rotation(view: &View, encryption: &Encryption) -> Result<Option<Tran
         return rotate(view, encryption, Actor::System).map(Some);
     }
     let Some(newest) = newest(view) else { return Ok(None) };
-    let step = reencrypt(view, encryption, newest.epoch)?.or_else(|| delete_unused_keys(view, newest.epoch));
-    step.map_or_else(|| encrypt_plaintext_revisions(view, encryption), |step| Ok(Some(step)))
+    // These steps read every record.
+    if view.count::<DataKeyRecord>() > 1
+        && let Some(step) =
+            reencrypt(view, encryption, newest.epoch)?.or_else(|| delete_unused_keys(view, newest.epoch))
+    {
+        return Ok(Some(step));
+    }
+    encrypt_plaintext_revisions(view, encryption)
 }
 
 /// Generates the next data key, with a copy for each manager and for the recovery key. Once it is committed, new values

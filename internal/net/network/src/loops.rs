@@ -32,7 +32,6 @@ use crate::error::{IsolationError, LoopError};
 use crate::firewall;
 use crate::host::Host;
 use crate::interfaces::{BRIDGE_PREFIX, MESH};
-use crate::mesh::config::Peer;
 use crate::netlink::Received;
 use crate::netlink::events::Events;
 use crate::netlink::links::{changed_link_name, down_link_name, is_floating_ip_event};
@@ -58,9 +57,8 @@ struct Components {
 struct MainPass {
     components: Components,
     limiter: PassLimiter,
-    /// Limits the passes that change the mesh, which rewrites every peer and lists every route.
-    mesh_limiter: PassLimiter,
-    peers: watch::Receiver<Vec<Peer>>,
+    /// Takes effect on the managers of a large cluster, where a pass reads thousands of subnets.
+    large_cluster_limiter: PassLimiter,
 }
 
 impl LoopBody for MainPass {
@@ -71,9 +69,7 @@ impl LoopBody for MainPass {
         // Bypass the rate limit on passes if another process may have removed the isolation rules.
         if !self.components.host.check_table.load(Ordering::Relaxed) {
             self.limiter.acquire(replicas).await;
-            if self.peers.borrow_and_update().has_changed() {
-                self.mesh_limiter.acquire(replicas).await;
-            }
+            self.large_cluster_limiter.acquire(replicas).await;
         }
         self.components.finish_pass(self.components.host.sync().await)
     }
@@ -96,8 +92,7 @@ pub(crate) fn spawn(
     let body = MainPass {
         components: components.clone(),
         limiter: PassLimiter::new(PassLimiter::MAX_ROUTING_INTERVAL),
-        mesh_limiter: PassLimiter::for_large_clusters(),
-        peers: host.peers.subscribe(),
+        large_cluster_limiter: PassLimiter::for_large_clusters(),
     };
     components.spawn(supervisor, fast("network"), body, Components::wake_main_loop);
     let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), RESYNC_INTERVAL);
