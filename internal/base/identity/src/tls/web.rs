@@ -83,17 +83,18 @@ impl Configs {
         groups: &[&'static dyn SupportedKxGroup],
     ) -> Result<Self, WebError> {
         let provider = Arc::new(CryptoProvider { kx_groups: groups.to_vec(), ..Arc::unwrap_or_clone(provider()) });
-        let config = |version| {
-            let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[version]);
+        let config = |versions: &[_]| {
+            let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions);
             let mut config =
                 builder.map_err(WebError::of)?.with_no_client_auth().with_cert_resolver(certificate.clone());
             config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
             config.session_storage = Arc::new(NoServerSessionStorage {});
             Ok::<_, WebError>(config)
         };
-        let mut tls13 = config(&TLS13)?;
+        // Some clients list the cipher suites of TLS 1.3 although they have disabled that version.
+        let mut tls13 = config(&[&TLS13, &TLS12])?;
         tls13.ticketer = tickets.clone();
-        Ok(Configs { tls13: Arc::new(tls13), tls12: Arc::new(config(&TLS12)?) })
+        Ok(Configs { tls13: Arc::new(tls13), tls12: Arc::new(config(&[&TLS12])?) })
     }
 }
 
