@@ -36,8 +36,9 @@ fn thousands_of_nodes_and_replicas_are_planned_quickly() {
 #[test]
 fn a_deployment_that_only_waits_for_its_containers_is_not_planned_again() {
     let world = World::current(&["a", "b"]);
-    world.apply(spec("starting", [("web", service(2))]));
-    world.apply(spec("unplaced", [("web", ServiceSpec { placement: hosts(&["gone"]), ..service(1) })]));
+    world.apply(spec("starting", [("web", service(1))]));
+    world.apply(spec("unplaced", [("web", ServiceSpec { placement: hosts(&["b"]), ..service(1) })]));
+    world.set_node("b", NodeState::Joining);
     world.plan_all();
     assert_eq!(world.deployment("starting").status, DeploymentStatus::Pending);
     assert_eq!(world.planner.borrow().dirty, [deployment("unplaced")].into());
