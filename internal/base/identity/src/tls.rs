@@ -25,6 +25,7 @@ mod credential;
 mod name;
 mod remote;
 mod stream;
+mod supported_versions;
 mod tickets;
 mod verify;
 mod verify_error;

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{StartHandshake, TlsConnector, client, server};
 
 use super::any_server::AnyServer;
+use super::supported_versions::offers_tls13;
 use super::tickets::SessionTickets;
 use crate::web::{WebCertificate, WebError, certified_key, provider, read_chain};
 
@@ -30,33 +31,38 @@ pub type WebStream<S> = server::TlsStream<S>;
 
 /// Buffers the first bytes of a connection until they form a complete ClientHello.
 #[derive(Default)]
-pub struct HelloReader(Acceptor);
+pub struct HelloReader {
+    /// Rejects a message of more than 64 KiB, which also limits `records`.
+    acceptor: Acceptor,
+    records: Vec<u8>,
+}
 
 impl HelloReader {
     /// Consumes the next bytes, at most 4 KiB. Returns `None` if more are needed.
     pub fn read(&mut self, mut bytes: &[u8]) -> io::Result<Option<ClientHello>> {
-        while !bytes.is_empty() && self.0.read_tls(&mut bytes)? > 0 {}
-        self.0.accept().map(|hello| hello.map(ClientHello)).map_err(|(error, _alert)| io::Error::other(error))
+        self.records.extend_from_slice(bytes);
+        while !bytes.is_empty() && self.acceptor.read_tls(&mut bytes)? > 0 {}
+        let accepted = self.acceptor.accept().map_err(|(error, _alert)| io::Error::other(error))?;
+        Ok(accepted
+            .map(|accepted| ClientHello { accepted, offers_tls13: offers_tls13(&std::mem::take(&mut self.records)) }))
     }
 }
 
 /// A client's first handshake message.
-pub struct ClientHello(Accepted);
+pub struct ClientHello {
+    accepted: Accepted,
+    offers_tls13: bool,
+}
 
 impl ClientHello {
     /// Returns the requested server name (SNI) in lowercase.
     pub fn server_name(&self) -> Option<String> {
-        self.0.client_hello().server_name().map(str::to_ascii_lowercase)
+        self.accepted.client_hello().server_name().map(str::to_ascii_lowercase)
     }
 
     fn offers_fast_group(&self) -> bool {
-        let hello = self.0.client_hello();
+        let hello = self.accepted.client_hello();
         FAST_GROUPS.iter().any(|group| hello.named_groups().unwrap_or_default().contains(&group.name()))
-    }
-
-    /// TLS 1.3 cipher suites are numbered from 0x1301.
-    fn offers_tls13(&self) -> bool {
-        self.0.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
     }
 }
 
@@ -83,18 +89,17 @@ impl Configs {
         groups: &[&'static dyn SupportedKxGroup],
     ) -> Result<Self, WebError> {
         let provider = Arc::new(CryptoProvider { kx_groups: groups.to_vec(), ..Arc::unwrap_or_clone(provider()) });
-        let config = |versions: &[_]| {
-            let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions);
+        let config = |version| {
+            let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[version]);
             let mut config =
                 builder.map_err(WebError::of)?.with_no_client_auth().with_cert_resolver(certificate.clone());
             config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
             config.session_storage = Arc::new(NoServerSessionStorage {});
             Ok::<_, WebError>(config)
         };
-        // Some clients list the cipher suites of TLS 1.3 although they have disabled that version.
-        let mut tls13 = config(&[&TLS13, &TLS12])?;
+        let mut tls13 = config(&TLS13)?;
         tls13.ticketer = tickets.clone();
-        Ok(Configs { tls13: Arc::new(tls13), tls12: Arc::new(config(&[&TLS12])?) })
+        Ok(Configs { tls13: Arc::new(tls13), tls12: Arc::new(config(&TLS12)?) })
     }
 }
 
@@ -115,8 +120,8 @@ impl WebAcceptor {
         stream: S,
     ) -> impl Future<Output = io::Result<WebStream<S>>> + use<S> {
         let configs = if hello.offers_fast_group() { &self.fast } else { &self.p384 };
-        let config = Arc::clone(if hello.offers_tls13() { &configs.tls13 } else { &configs.tls12 });
-        StartHandshake::from_parts(hello.0, stream)
+        let config = Arc::clone(if hello.offers_tls13 { &configs.tls13 } else { &configs.tls12 });
+        StartHandshake::from_parts(hello.accepted, stream)
             .into_stream_with(config, |connection| connection.set_buffer_limit(Some(SEND_BUFFER)))
     }
 }
@@ -164,7 +169,8 @@ mod tests {
     use super::*;
     use crate::SystemWallClock;
 
-    /// Returns the result of a handshake with a client that offers these groups, and sends a key share for the first.
+    /// Returns the result of the second handshake with a client that offers these groups, and sends a key share for the
+    /// first. The client reads nothing after a handshake, so it could get a session ticket only with TLS 1.2.
     async fn negotiate(
         version: &'static SupportedProtocolVersion,
         groups: &[&'static dyn SupportedKxGroup],
@@ -172,10 +178,18 @@ mod tests {
         let provider = CryptoProvider { kx_groups: groups.to_vec(), ..Arc::unwrap_or_clone(provider()) };
         let verifier = Arc::new(AnyServer(provider.signature_verification_algorithms.supported_schemes()));
         let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[version]);
-        let config = builder.unwrap().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        let mut config = builder.unwrap().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        config.max_fragment_size = Some(64);
         let connector = WebConnector(Arc::new(config).into());
         let certificate = WebCertificate::placeholder(1_000_000_000_000).unwrap();
-        let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
+        let tickets = Arc::new(SessionTickets::new(SystemWallClock));
+        tickets.set_secrets(&[SessionTickets::new_secret().unwrap()]);
+        let acceptor = WebAcceptor::new(&certificate, &tickets).unwrap();
+        handshake(&connector, &acceptor).await;
+        handshake(&connector, &acceptor).await
+    }
+
+    async fn handshake(connector: &WebConnector, acceptor: &WebAcceptor) -> (NamedGroup, HandshakeKind) {
         let (client, mut server) = tokio::io::duplex(1 << 16);
         let accept = async {
             let mut bytes = [0; 4096];
@@ -189,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn p384_is_used_only_if_the_client_supports_nothing_else() {
+    async fn p384_is_a_last_resort_and_tls_1_2_gets_no_ticket() {
         use kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 
         for version in [&TLS12, &TLS13] {
