@@ -143,7 +143,8 @@ impl Planner {
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| {
                         status.map(|status| {
-                            (status.state, status.conditions(), status.is_evicted(), status.has_memory_pressure())
+                            let problems = [status.is_evicted(), status.has_memory_pressure(), status.is_log_blocked()];
+                            (status.state, status.conditions(), problems)
                         })
                     };
                     affects_all |= state(change.before()) != state(change.after());

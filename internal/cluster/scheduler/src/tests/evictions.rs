@@ -148,6 +148,8 @@ fn a_node_with_a_stalled_disk_keeps_its_replicas_but_not_one_that_it_has_not_lea
     fixture.world.plan_all();
     let host_of_new = |fixture: &Fixture| fixture.world.replica("shop-web-3").hostname.to_string();
     assert_eq!(host_of_new(&fixture), "a");
+    fixture.report("a", DISK_PRESSURE_DETAIL, true);
+    fixture.world.plan_all();
     fixture.report("a", jaco_types::DISK_STALLED_DETAIL, true);
     fixture.pass(60);
     assert_eq!((fixture.host(), host_of_new(&fixture)), ("a".to_owned(), "b".to_owned()));
