@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes};
 use jaco_client::{NodeCallError, NodeClient};
-use jaco_consensus::{Options, PeerTransport, RaftTarget, RaftThread, ReplicatedStore, Timing};
+use jaco_consensus::{Options, PeerTransport, RaftTarget, RaftThread, ReplicatedStore, Timing, step_down_on_hang};
 use jaco_controlplane::{ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, sign_node};
 use jaco_identity::{
     Acceptor, Authority, CertificateRequest, ClientOptions, Connector, Credential, LiveAuthorities, LiveCredential,
@@ -30,7 +30,7 @@ struct RunningNode {
     node_client: NodeClient,
     stop: CancellationToken,
     tasks: TaskTracker,
-    _raft_thread: RaftThread,
+    raft_thread: RaftThread,
     _disk: tempfile::TempDir,
 }
 
@@ -89,7 +89,7 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
         stop.clone(),
     ));
     tasks.close();
-    RunningNode { store, node, node_client, stop, tasks, _raft_thread: raft_thread, _disk: disk }
+    RunningNode { store, node, node_client, stop, tasks, raft_thread, _disk: disk }
 }
 
 impl RunningNode {
@@ -132,6 +132,26 @@ fn the_leader_keeps_its_lease_while_all_daemons_are_busy() {
     let idle = tokio::runtime::Runtime::new().unwrap();
     idle.block_on(async { tokio::time::sleep(3 * Timing::default().election_max).await });
     assert_eq!(first.store.leadership(), before);
+}
+
+#[test]
+fn a_leader_whose_daemon_hangs_transfers_leadership() {
+    let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
+    let hung = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let healthy = tokio::runtime::Runtime::new().unwrap();
+    let first = hung.block_on(start(&authority, 1));
+    let [second, third] = [2, 3].map(|number| healthy.block_on(start(&authority, number)));
+    hung.block_on(form_cluster([&first, &second, &third]));
+    first.raft_thread.handle().spawn(step_down_on_hang(first.store.clone(), hung.handle().clone()));
+
+    let leads = |running: &RunningNode| matches!(running.store.leadership(), Leadership::Leader { .. });
+    let replaced = async {
+        while !leads(&second) && !leads(&third) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    healthy.block_on(async { tokio::time::timeout(Duration::from_secs(30), replaced).await }).unwrap();
+    assert!(!leads(&first));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 //! Each peer has one connection for Raft, one for short calls, one for logs, and one for blobs (content-addressed
 //! files, such as uploaded project files). Each exec or volume operation uses a dedicated connection. A connection is
 //! closed when its peer is unresponsive for 3 s, whether or not it is in use, and the next call reconnects. Idle
-//! connections are closed too, except the Raft connections between voters.
+//! connections are closed too.
 
 mod requests;
 
@@ -186,13 +186,17 @@ impl NodeClient {
         self.inner.address_hints().insert(node, address);
     }
 
-    /// Closes idle connections, except the Raft connections to the nodes in `keep_connected`. Calls in flight continue.
-    pub fn close_idle(&self, keep_connected: &[NodeId]) {
+    /// Closes idle connections. Calls in flight continue.
+    pub fn close_idle(&self) {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.retain(|(node, purpose), pooled| {
-            let is_used = Arc::strong_count(&pooled.connection) > 1 || pooled.used_at.elapsed() < IDLE_TIMEOUT;
-            is_used || (*purpose == Purpose::Raft && keep_connected.contains(node))
-        });
+        connections
+            .retain(|_, pooled| Arc::strong_count(&pooled.connection) > 1 || pooled.used_at.elapsed() < IDLE_TIMEOUT);
+    }
+
+    /// Opens the Raft connection to a node, or keeps it from becoming idle. Sends no Raft message, and ignores errors.
+    pub async fn connect_raft(&self, node: NodeId, address: String) {
+        let call = self.stream(node, address, Box::pin(futures_util::stream::empty()));
+        let _may_be_down = tokio::time::timeout(KEEPALIVE_INTERVAL + KEEPALIVE_TIMEOUT, call).await;
     }
 
     /// Sends one Raft message and returns the response. The node may still process the message after `deadline`.

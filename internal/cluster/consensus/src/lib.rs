@@ -47,7 +47,7 @@ pub use options::{
     WriteAuthorizer,
 };
 pub use owner::OwnerError;
-pub use raft_thread::RaftThread;
+pub use raft_thread::{RaftThread, step_down_on_hang};
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
 pub use self_check::{

@@ -5,9 +5,21 @@
 //! nodes reconnect to it.
 
 use std::io;
+use std::time::Duration;
 
 use jaco_client::NodeClient;
+use jaco_state::{Leadership, Store};
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::time::{sleep, timeout};
+
+use crate::ReplicatedStore;
+
+/// With [`PROBE_INTERVAL`], this is the time after which the nodes give up their sessions. The next leader then renews
+/// their leases of 6 s in time.
+const HANG_TIMEOUT: Duration = Duration::from_millis(2500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the only voter checks whether it has a possible successor.
+const SOLE_VOTER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A runtime with one thread. Dropping it cancels its tasks, so it must outlive the store.
 pub struct RaftThread {
@@ -44,6 +56,25 @@ impl Drop for RaftThread {
         // A plain drop would block, which Tokio forbids in an async context.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
+        }
+    }
+}
+
+/// Transfers leadership whenever the runtime `daemon` hangs. Must run on the Raft thread.
+///
+/// A hung leader would keep sending Raft heartbeats but renew no lease, so every exclusive replica would be stopped.
+pub async fn step_down_on_hang(store: ReplicatedStore, daemon: Handle) {
+    let mut leadership_gained = store.leadership_gained();
+    loop {
+        if !matches!(store.leadership(), Leadership::Leader { .. }) {
+            let Ok(()) = leadership_gained.changed().await else { return };
+        } else if store.status().voters.len() < 2 {
+            sleep(SOLE_VOTER_INTERVAL).await;
+        } else if timeout(HANG_TIMEOUT, daemon.spawn(async {})).await.is_ok() {
+            sleep(PROBE_INTERVAL).await;
+        } else {
+            tracing::warn!("the daemon is unresponsive; transferring leadership");
+            store.step_down().await;
         }
     }
 }

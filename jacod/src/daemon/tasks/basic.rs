@@ -4,11 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use jaco_api::{Api, InternalApi, InternalParts, PortLimits, serve_nodes};
-use jaco_consensus::{ReplicatedStore, SelfCheck};
+use jaco_consensus::{RaftThread, ReplicatedStore, SelfCheck, step_down_on_hang};
 use jaco_controlplane::{BootClock, KnownNodes, Renewal, SessionClient};
-use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
+use jaco_task::{Backoff, LoopSpec, OnExit, TaskContext, Wake};
 use jaco_workers::{Dispatcher, WorkerStore};
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::duplicate_tcp;
 use crate::daemon::parts::{Base, ClusterParts, Parts};
@@ -23,7 +26,7 @@ use crate::{data_plane, startup_check};
 
 /// The interval at which the Raft task is pinged and its progress is reported to the watchdog.
 const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval at which unused connections to other nodes are closed.
+/// The interval at which unused connections to other nodes are closed, and those between voters are opened.
 const CONNECTION_CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
@@ -67,11 +70,21 @@ fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
     base.supervisor.spawn_loop(
         LoopSpec::new(UNUSED_CONNECTIONS, CONNECTION_CLEANUP_INTERVAL),
         Wake::new(),
-        move |_context| {
-            // Keep connections between voters open: over a long distance, a handshake would exhaust Raft's vote timeout.
-            let voters = store.raft().map(|raft| raft.status().voters).unwrap_or_default();
-            dialer.close_idle(if voters.contains(&node) { &voters } else { &[] });
-            std::future::ready(Ok::<(), std::convert::Infallible>(()))
+        move |context: TaskContext| {
+            let (dialer, store) = (dialer.clone(), store.clone());
+            async move {
+                dialer.close_idle();
+                let voters = store.raft().map(|raft| raft.status().voters).unwrap_or_default();
+                if voters.contains(&node) {
+                    // Over a long distance, a handshake would exhaust Raft's vote timeout.
+                    let view = store.shared().view();
+                    let others = view.managers().filter(|other| other.id != node && voters.contains(&other.id));
+                    let calls = others.map(|other| dialer.connect_raft(other.id, other.cluster_address.clone()));
+                    let all = join_all(Vec::from_iter(calls));
+                    context.shutdown.run_until_cancelled(all).await;
+                }
+                Ok::<(), std::convert::Infallible>(())
+            }
         },
     );
 }
@@ -80,9 +93,14 @@ fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
 /// writes without persisting them.
 fn spawn_store_watch(base: &Base, store: &ReplicatedStore) {
     let (replicated_store, config) = (store.clone(), base.config.clone());
+    let raft_runtime = base.raft_thread.as_ref().map(RaftThread::handle);
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
         let (replicated_store, config) = (replicated_store.clone(), config.clone());
+        let hang_watch = raft_runtime.as_ref().map(|raft_runtime| {
+            AbortOnDropHandle::new(raft_runtime.spawn(step_down_on_hang(replicated_store.clone(), Handle::current())))
+        });
         async move {
+            let _hang_watch = hang_watch;
             let follow_settings = async {
                 // A failure to catch up is logged when the API opens.
                 drop(replicated_store.ready().await);
@@ -174,8 +192,7 @@ fn spawn_node_port(parts: &Parts, cluster: &ClusterParts, api: &Api) {
     };
     let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
     let listener = listeners.nodes.try_clone();
-    let raft_runtime =
-        base.raft_thread.as_ref().map_or_else(tokio::runtime::Handle::current, jaco_consensus::RaftThread::handle);
+    let raft_runtime = base.raft_thread.as_ref().map_or_else(Handle::current, RaftThread::handle);
     base.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {
         let (api, acceptor, raft_runtime) = (api.clone(), acceptor.clone(), raft_runtime.clone());
         let listener = duplicate_tcp(&listener);

@@ -134,7 +134,7 @@ async fn the_first_calls_after_a_power_failure_reach_the_node() {
 }
 
 /// Returns how many connections a second round of calls must reopen after idle connections were closed.
-async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId]) -> usize {
+async fn reopened(unused_for: Duration, has_session: bool) -> usize {
     let node = TestNode::start("n1", "127.0.0.1").await;
     let (client, record) = (client_of(&node), record(&node));
     let calls = async {
@@ -142,7 +142,7 @@ async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId])
         let _session =
             has_session.then(|| client.session(record.id, node.address(), Box::pin(futures_util::stream::pending())));
         client.inner.shared.lock().unwrap().values_mut().for_each(|pooled| pooled.used_at -= unused_for);
-        client.close_idle(ready_for);
+        client.close_idle();
         assert_all_calls_arrive(&client, &record, "later").await;
     };
     run_until_power_failure(&node, Box::pin(calls)).await.len() - 4
@@ -150,8 +150,16 @@ async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId])
 
 #[tokio::test]
 async fn only_idle_connections_are_closed() {
-    assert_eq!(reopened(Duration::ZERO, false, &[]).await, 0);
-    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(2)]).await, 4);
-    assert_eq!(reopened(IDLE_TIMEOUT, true, &[]).await, 3, "that of a session stays");
-    assert_eq!(reopened(IDLE_TIMEOUT, false, &[NodeId(1)]).await, 3, "that for votes stays");
+    assert_eq!(reopened(Duration::ZERO, false).await, 0);
+    assert_eq!(reopened(IDLE_TIMEOUT, false).await, 4);
+    assert_eq!(reopened(IDLE_TIMEOUT, true).await, 3, "that of a session stays");
+}
+
+#[tokio::test]
+async fn a_raft_connection_can_be_opened_before_its_first_message() {
+    let node = TestNode::start("n1", "127.0.0.1").await;
+    let (client, record) = (client_of(&node), record(&node));
+    let sockets = run_until_power_failure(&node, Box::pin(client.connect_raft(record.id, node.address()))).await;
+    assert_eq!(sockets.len(), 1);
+    assert!(client.inner.shared.lock().unwrap().contains_key(&(record.id, Purpose::Raft)));
 }
