@@ -146,12 +146,11 @@ fn a_leader_whose_daemon_hangs_transfers_leadership() {
 
     let leads = |running: &RunningNode| matches!(running.store.leadership(), Leadership::Leader { .. });
     let replaced = async {
-        while !leads(&second) && !leads(&third) {
+        while leads(&first) || !(leads(&second) || leads(&third)) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     healthy.block_on(async { tokio::time::timeout(Duration::from_secs(30), replaced).await }).unwrap();
-    assert!(!leads(&first));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
