@@ -3,7 +3,7 @@
 # install_on N RELEASE [FORMAT]: as docs/guides/install.md describes it.
 install_on() { on "$1" sh -ec "cd /tmp; curl -fsSO $releases/this/install.sh; sh install.sh $releases/$2 ${3:-}"; }
 unit_is() { [ "$(on "$1" systemctl show --value -p "$3" "$2")" = "$4" ]; }
-all_ready() { [ "$(on "$1" jaco node list | grep -c READY)" = 3 ] && prints 'shop active' on "$1" jaco status shop -q; }
+all_ready() { says 'READY*READY*READY' on "$1" jaco node list && prints 'shop active' on "$1" jaco status shop -q; }
 # The release that the nodes have.
 installed=this
 

@@ -148,9 +148,12 @@ pub(super) fn node_status(
         details: BTreeMap::new(),
         short_silences: Default::default(),
     });
+    let operation = view.get::<NodeOperation>(&key);
     let is_node_controlled = match status.state {
         NodeState::Joining | NodeState::Ready | NodeState::IsolationUnavailable => true,
-        NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,
+        // A returning node may resume its drain just as the leader ends it.
+        NodeState::DrainTimeout | NodeState::Draining => operation.is_none(),
+        NodeState::Unreachable | NodeState::Down => false,
     };
     let has_conditions = view.cluster().is_some_and(|cluster| cluster.has_conditions());
     let network_details = NetworkProblem::KEYS.map(|(problem, key)| {
@@ -167,7 +170,7 @@ pub(super) fn node_status(
     if is_node_controlled {
         let ready = engine.is_ok() && (is_reconciled || status.state == NodeState::Ready);
         // A node that was down during its drain resumes the drain.
-        status.state = match view.get::<NodeOperation>(&key) {
+        status.state = match operation {
             None if engine.is_ok() && isolation_problem.is_some() => NodeState::IsolationUnavailable,
             _ if !ready => NodeState::Joining,
             None => NodeState::Ready,

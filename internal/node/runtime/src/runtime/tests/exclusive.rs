@@ -315,7 +315,7 @@ async fn a_node_without_exclusive_replicas_gives_its_guard_no_orders() {
 }
 
 #[tokio::test]
-async fn a_node_that_returns_during_its_drain_continues_the_drain() {
+async fn a_node_that_returns_during_its_drain_continues_it_until_it_ends() {
     for (timed_out, expected) in [(false, NodeState::Draining), (true, NodeState::DrainTimeout)] {
         let store = MemoryStore::new(TokioClock::start());
         let mut transaction = jaco_state::Transaction::new("test");
@@ -344,5 +344,12 @@ async fn a_node_that_returns_during_its_drain_continues_the_drain() {
         assert_eq!(view.get::<NodeStatus>(&NODE.to_string()).unwrap().state, expected);
         let record = view.get::<jaco_types::NodeSchedulability>(&NODE.to_string()).unwrap();
         assert!(!record.schedulable);
+
+        // The leader ends the drain, based on a view in which the node was still joining.
+        let mut transaction = jaco_state::Transaction::new("test");
+        transaction.delete::<NodeOperation>(NODE.to_string());
+        store.commit(transaction).unwrap();
+        store.commit(report::node_status(&store.view(), NODE, Ok(()), &Default::default(), true).unwrap()).unwrap();
+        assert_eq!(store.view().get::<NodeStatus>(&NODE.to_string()).unwrap().state, NodeState::Ready);
     }
 }
