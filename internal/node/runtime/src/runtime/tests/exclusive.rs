@@ -344,6 +344,7 @@ async fn a_node_that_returns_during_its_drain_continues_it_until_it_ends() {
         assert_eq!(view.get::<NodeStatus>(&NODE.to_string()).unwrap().state, expected);
         let record = view.get::<jaco_types::NodeSchedulability>(&NODE.to_string()).unwrap();
         assert!(!record.schedulable);
+        assert!(report::node_status(&view, NODE, Ok(()), &Default::default(), true).is_none());
 
         // The leader ends the drain, based on a view in which the node was still joining.
         let mut transaction = jaco_state::Transaction::new("test");

@@ -102,8 +102,8 @@ fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Opti
 
 #[tokio::test]
 async fn a_node_becomes_ready_only_from_joining_and_without_undesired_containers() {
-    use NodeState::{Down, Draining, IsolationUnavailable, Joining, Ready, Unreachable};
-    for state in [Down, Unreachable, Draining] {
+    use NodeState::{Down, IsolationUnavailable, Joining, Ready, Unreachable};
+    for state in [Down, Unreachable] {
         assert!(status_after(state, Ok(()), true).is_none_or(|now| now == state), "{state}");
     }
     assert_eq!(status_after(IsolationUnavailable, Ok(()), true), Some(Ready));
