@@ -37,3 +37,32 @@ fn take_vector<'a, const N: usize>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = bytes.split_off(..N)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
     bytes.split_off(..length)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a ClientHello with these extensions, in records of `fragment_bytes` each.
+    fn records(extensions: &[u8], fragment_bytes: usize) -> Vec<u8> {
+        let length = |bytes: &[u8]| u16::try_from(bytes.len()).unwrap().to_be_bytes();
+        let (session_id, cipher_suites, compression) = ([0], [0, 2, 0x13, 1], [1, 0]);
+        let prefix = [0; HELLO_PREFIX_BYTES];
+        let hello = [&prefix[..], &session_id, &cipher_suites, &compression, &length(extensions), extensions].concat();
+        let message = [&[1, 0], &length(&hello), &hello[..]].concat();
+        let record = |fragment: &[u8]| [&[22, 3, 1][..], &length(fragment), fragment].concat();
+        message.chunks(fragment_bytes).flat_map(record).collect()
+    }
+
+    #[test]
+    fn only_a_complete_extension_that_lists_tls_1_3_offers_it() {
+        let other_extension = [0, 10, 0, 3, 2, 3, 4];
+        let with_tls13 = [&other_extension[..], &[0, 43, 0, 5, 4, 0x0a, 0x0a, 3, 4]].concat();
+        for fragment_bytes in [1, 7, 1000] {
+            let complete = records(&with_tls13, fragment_bytes);
+            assert!(offers_tls13(&complete));
+            assert!((0..complete.len()).all(|length| !offers_tls13(&complete[..length])));
+            assert!(!offers_tls13(&records(&other_extension, fragment_bytes)));
+            assert!(!offers_tls13(&records(&[0, 43, 0, 5, 4, 3, 3, 4, 3], fragment_bytes)));
+        }
+    }
+}

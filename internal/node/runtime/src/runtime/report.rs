@@ -127,8 +127,9 @@ pub(super) fn release_slots(
 }
 
 /// Returns the transaction that reports whether this node can run containers, or `None` if the cluster state is up to
-/// date. States that the leader sets (draining, down, …) are left unchanged. After an outage, the leader sets the node
-/// to `joining`, and the node sets itself to `ready` once it is `is_reconciled`: no undesired container is running on it.
+/// date. The state is left unchanged during a drain, and while the node is unreachable or down. After an outage, the
+/// leader sets the node to `joining`, and the node sets itself to `ready` once it is `is_reconciled`: no undesired
+/// container is running on it.
 pub(super) fn node_status(
     view: &View,
     node: NodeId,
