@@ -104,7 +104,9 @@ pub(crate) fn with_children(pid: u32, metric: impl Fn(u32) -> anyhow::Result<f64
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).context("the process is gone")?.flatten();
     let children =
         String::from_iter(threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("children"))));
-    children.split_whitespace().filter_map(|child| child.parse().ok()).chain([pid]).map(metric).sum()
+    // A short-lived child, such as `nft`, may have exited since it was listed.
+    let of_children: f64 = children.split_whitespace().filter_map(|child| metric(child.parse().ok()?).ok()).sum();
+    Ok(metric(pid)? + of_children)
 }
 
 /// Returns the peak RSS of a process since [`reset_peak_memory`], in MiB.
@@ -164,6 +166,15 @@ mod tests {
         assert!(cpu_seconds(own).unwrap() > 0.0);
         assert!(context_switches(own).unwrap().contains_key(&OsString::from(own.to_string())));
         assert!(cpu_seconds(u32::MAX).is_err());
+    }
+
+    #[test]
+    fn a_child_that_has_exited_is_left_out() {
+        let mut child = Command::new("true").spawn().unwrap();
+        let has_exited = || memory(child.id()).err().ok_or_else(|| "still running".to_owned());
+        eventually(GRACE_PERIOD, "the child exits", has_exited).unwrap();
+        assert!(with_children(std::process::id(), |pid| Ok(memory(pid)?.anonymous)).unwrap() > 0.0);
+        child.wait().unwrap();
     }
 
     #[test]
