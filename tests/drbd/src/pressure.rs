@@ -13,6 +13,11 @@ use crate::faults::Fault;
 use crate::machine::Machine;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+/// In reclaim, an emulated CPU can take longer than the agent's 2 s to respond to a ping. The roles could then change,
+/// and the standby has no memory left for a database. A deadlock outlasts even this timeout, which is DRBD's maximum.
+const PING_TIMEOUT_IN_RECLAIM: Duration = Duration::from_secs(30);
+/// The timeout that the agent sets.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pins all but 40 MiB, and lets dirty pages fill most of the rest. Each write of the loop lands in the volume if it is
 /// mounted here, and otherwise on the disk that stores the copy. Bursts of anonymous memory outrun `kswapd`.
@@ -45,8 +50,15 @@ async fn counters(machine: &Machine) -> anyhow::Result<Counters> {
     Ok(Counters { scanned: value("pgscan_direct")?, written: value("dw")?, oom_kills: value("oom_kill")? })
 }
 
+async fn set_ping_timeout(machine: &Machine, timeout: Duration) -> anyhow::Result<()> {
+    let (local, tenths) = (machine.node.0, timeout.as_millis() / 100);
+    let addresses = format!("10.96.1.{local}:7800 10.96.1.{}:7800", 3 - local);
+    machine.shell(&format!("drbdsetup net-options {addresses} --ping-timeout={tenths}")).await.map(drop)
+}
+
 pub(crate) async fn run(bed: &mut Bed, duration: Duration) -> anyhow::Result<()> {
     for machine in &bed.machines {
+        set_ping_timeout(machine, PING_TIMEOUT_IN_RECLAIM).await?;
         machine.shell(START).await?;
     }
     let (started, pair) = (Instant::now(), bed.arbiter.pair()?);
@@ -61,17 +73,18 @@ pub(crate) async fn run(bed: &mut Bed, duration: Duration) -> anyhow::Result<()>
             *previous = now;
         }
         let (minutes, rows) = (started.elapsed().as_secs() / 60, bed.load.acknowledged_since(since).len());
-        let is_unchanged = bed.arbiter.pair()? == pair;
         let machines = previous.map(|Counters { scanned, written, oom_kills }| {
             format!("{scanned} pages scanned, {} MiB written, {oom_kills} OOM kills", written >> 10)
         });
-        println!("  minute {minutes}: {rows} rows; {}; never disconnected: {is_unchanged}", machines.join("; "));
+        println!("  minute {minutes}: {rows} rows; {}", machines.join("; "));
+        ensure!(bed.arbiter.pair()? == pair, "the machines were disconnected");
         ensure!(rows > 0, "the database has stopped acknowledging rows");
     }
     // Dirty pages cannot be freed while I/O is suspended, and the agent needs memory to end that. The default limits
     // must leave it enough.
     for machine in &bed.machines {
         machine.shell("sysctl -q vm.dirty_ratio=20 vm.dirty_background_ratio=10").await?;
+        set_ping_timeout(machine, PING_TIMEOUT).await?;
     }
     // The roles must stay, because the standby has no memory left for a database.
     Fault::LinkDown.run(bed).await?;
