@@ -124,7 +124,7 @@ impl ReplicatedVolume {
 
     /// Whether the node is the primary or the standby.
     pub fn has_role(&self, node: NodeId) -> bool {
-        self.phase != ReplicationPhase::Removed && [self.pair.primary.node, self.pair.standby.node].contains(&node)
+        self.phase != ReplicationPhase::Removed && self.pair.contains(node)
     }
 }
 
@@ -207,6 +207,11 @@ impl Pair {
     /// Creates the pair for an empty volume.
     pub fn new(primary: NodeId, standby: NodeId) -> Pair {
         Pair { primary: PairMember::new(primary), standby: PairMember::new(standby), state: PairState::Alone }
+    }
+
+    /// Whether the node is the primary or the standby.
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.primary.node == node || self.standby.node == node
     }
 
     /// Returns the pair after `node` is found to be restored from a snapshot. The node must not use its copy until this

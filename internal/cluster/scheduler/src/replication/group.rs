@@ -119,7 +119,7 @@ impl<'a> Group<'a> {
         pairs: &[Pair],
         nodes: impl Iterator<Item = &'c ClusterNode<'c>>,
     ) -> Option<NodeId> {
-        self.best(nodes, |node| pairs.iter().filter(|pair| is_in_pair(node, pair)).count())
+        self.best(nodes, |node| pairs.iter().filter(|pair| pair.contains(node)).count())
     }
 
     /// Prefers a node with capacity for all services, then one with few copies, and then one with few replicas.
@@ -137,11 +137,6 @@ impl<'a> Group<'a> {
 pub(super) fn pairs(view: &View) -> Vec<Pair> {
     let records = view.list::<ReplicatedVolume>().filter(|record| record.phase != ReplicationPhase::Removed);
     records.map(|record| record.pair).collect()
-}
-
-/// Whether the node is the pair's primary or standby.
-pub(super) fn is_in_pair(node: NodeId, pair: &Pair) -> bool {
-    pair.primary.node == node || pair.standby.node == node
 }
 
 /// Returns the name of the volume if a node has a diverged or plain copy of it.

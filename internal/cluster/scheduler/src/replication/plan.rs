@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, CopyContent, DeploymentName, NodeId, NodeOperation, NodeOperationKind, NodeState, PairRequest,
+    Actor, CopyContent, DeploymentName, NodeId, NodeOperation, NodeOperationKind, NodeState, Pair, PairRequest,
     ReplicaDesired, ReplicaRole, ReplicatedVolume, ReplicationPhase, Stored, VolumeCopy,
 };
 
@@ -32,6 +32,7 @@ pub(crate) struct ReplicationPlan {
 pub(crate) fn plan(pass: &Pass<'_>, cluster: &Cluster<'_>) -> ReplicationPlan {
     let Pass { view, term, .. } = *pass;
     let (mut plan, mut planned) = (ReplicationPlan::default(), BTreeSet::new());
+    let mut pairs = pairs(view);
     for record in view.list::<ReplicatedVolume>() {
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
@@ -52,7 +53,7 @@ pub(crate) fn plan(pass: &Pass<'_>, cluster: &Cluster<'_>) -> ReplicationPlan {
                 plan.rescheduled.insert(record.deployment.clone());
             }
             plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(planner.next_timeout_ms()).min();
-            planner.update_requests(&mut transaction);
+            planner.update_requests(&mut transaction, &mut pairs);
             planned.extend(group.volumes);
         }
         plan.transactions.extend((!transaction.is_empty()).then_some(transaction));
@@ -100,10 +101,11 @@ impl GroupPlanner<'_> {
         changes
     }
 
-    fn update_requests(&self, transaction: &mut Transaction) {
+    /// Enters the requested standbys in `pairs`, so that the groups of a lost node do not all choose the same one.
+    fn update_requests(&self, transaction: &mut Transaction, pairs: &mut [Pair]) {
         let destination = self.destination();
         let Some(primary) = destination.or_else(|| self.wanted_primary()) else { return };
-        let standby = self.wanted_standby(primary);
+        let standby = self.wanted_standby(primary, pairs);
         let is_ready = |record: &&ReplicatedVolume| {
             let pair = record.pair;
             pair.primary.node == primary || (pair.standby.node == primary && pair.state.is_in_sync())
@@ -118,6 +120,11 @@ impl GroupPlanner<'_> {
             } else {
                 self.can_receive(primary).then_some(PairRequest::ReplaceStandby(primary))
             };
+            if let Some(PairRequest::ReplaceStandby(node)) = request
+                && let Some(pair) = pairs.iter_mut().find(|pair| **pair == record.pair)
+            {
+                pair.standby.node = node;
+            }
             let destination = destination.filter(|_| !has_arrived);
             let former_standby = former_standby(record, request);
             let updated = ReplicatedVolume { request, destination, former_standby, ..(*record).clone() };
@@ -156,13 +163,13 @@ impl GroupPlanner<'_> {
     }
 
     /// Prefers a node that already has a copy, because replacing it leaves only one until the resync has finished.
-    fn wanted_standby(&self, primary: NodeId) -> Option<NodeId> {
+    fn wanted_standby(&self, primary: NodeId, pairs: &[Pair]) -> Option<NodeId> {
         let members = self.records.iter().flat_map(|record| [record.pair.primary.node, record.pair.standby.node]);
         let mut kept = members.filter(|node| *node != primary).filter_map(|node| self.cluster.get(node));
         let new = self.cluster.nodes().filter(|node| node.id != primary && self.can_receive(node.id));
         let new = new.filter(|node| self.records.iter().all(|record| record.candidates.contains(&node.id)));
         let kept = kept.find(|node| self.keeps_copies(node)).map(|node| node.id);
-        kept.or_else(|| self.group.fewest_copies(&pairs(self.pass.view), new))
+        kept.or_else(|| self.group.fewest_copies(pairs, new))
     }
 
     /// A drained or rebooting node stays the standby, because it is expected back.

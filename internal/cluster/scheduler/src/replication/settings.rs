@@ -8,7 +8,7 @@ use jaco_types::{
     Replication, ReplicationPhase, Reschedule, ServiceSpec, UserError, VolumeCopy, VolumeName, is_data_path, size_text,
 };
 
-use super::group::{Group, is_in_pair, pairs, placement};
+use super::group::{Group, pairs, placement};
 use super::{MIN_VOTERS, create, put};
 use crate::cluster::{Cluster, ClusterNode};
 use crate::data::{node_name, plain_nodes};
@@ -253,7 +253,7 @@ impl Editor<'_> {
         };
         let usable = |except| cluster.nodes().filter(move |node| Some(node.id) != except && obstacle(node).is_none());
         let primary = required.or_else(|| group.fewest_primaries(&self.pairs, usable(None)));
-        let in_pair = usable(primary).filter(|node| existing.is_some_and(|pair| is_in_pair(node.id, &pair)));
+        let in_pair = usable(primary).filter(|node| existing.is_some_and(|pair| pair.contains(node.id)));
         let standby = group.fewest_copies(&self.pairs, in_pair).or(group.fewest_copies(&self.pairs, usable(primary)));
         primary.zip(standby).map(Into::into).ok_or_else(|| {
             let reasons = cluster.nodes().filter(|node| Some(node.id) != required).filter_map(obstacle).collect();

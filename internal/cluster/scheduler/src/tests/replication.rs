@@ -153,6 +153,21 @@ fn a_standby_is_replaced_after_ten_minutes() {
 }
 
 #[test]
+fn standbys_that_are_replaced_together_are_spread() {
+    let world = World::current(&NODES);
+    apply(&world, separate(["db", "mail", "queue", "search"].map(|name| (name, service(1))))).unwrap();
+    world.add_node("d");
+    for record in world.view().list::<ReplicatedVolume>() {
+        let candidates = ["a", "b", "c", "d"].map(node_id).into();
+        world.put(ReplicatedVolume { pair: in_sync("a", "b"), candidates, ..record.clone() });
+    }
+    world.settle();
+    request_operation(&world, "b", NodeOperationKind::Remove).unwrap();
+    let requests = Vec::from_iter(world.view().list().map(|record: &ReplicatedVolume| record.request));
+    assert_eq!(requests, ["c", "d", "c", "d"].map(|name| Some(PairRequest::ReplaceStandby(node_id(name)))));
+}
+
+#[test]
 fn a_move_to_a_third_node_first_makes_it_the_standby() {
     let world = running(replicated(db()));
     assert_rejected(replication::request_move(&world.view(), &record(&world), &node("a"), "local"), "already there");
